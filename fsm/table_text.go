@@ -128,7 +128,7 @@ func credentialText(c *Credential, format formatTime) string {
 	p.addf("%s with role %s", strings.ToLower(c.Kind.String()), strings.ToLower(strings.TrimPrefix(c.Role.String(), "ROLE_")))
 	p.addIf(c.Name != "", "for "+c.Name)
 	p.addIf(c.Worker, "only for workers")
-	p.addIf(c.Scope != nil, phrase.Rights(c.Scope))
+	p.addIf(c.Scope != nil, phrase.Permissions(c.Scope))
 	p.addIf(c.ExpiresNS != 0, "until "+format(c.ExpiresNS))
 	return p.String()
 }

@@ -11,7 +11,7 @@ type Feature struct{}
 
 // Routes adds the service for certificates and tokens.
 func (Feature) Routes(a *feature.API) {
-	certificates := &CertificateService{Authority: a.Authority, States: a.States, Writer: a.Writer, Issuer: a.Issuer}
+	certificates := &CertificateService{Authority: a.CA, States: a.States, Writer: a.Writer, Issuer: a.Issuer}
 	a.Handle(varvev1connect.NewCertificateServiceHandler(certificates, a.Options))
 }
 

@@ -31,7 +31,7 @@ func (n agent) openServer(ctx context.Context, listener net.Listener, e *enforce
 	}
 	cfg.Info.BootstrapWritten = uint64(e.written.Total())
 	cfg.Log, cfg.Projector, cfg.Endpoints = logWithFacts{n.log, e.facts}, e.loop, e.endpoints
-	cfg.InForce, cfg.NotInForce, cfg.LockedDown = e.digests.All, n.notInForce(e, c), e.gaps.LockedDown
+	cfg.Enforced, cfg.NotEnforced, cfg.LockedDown = e.digests.All, n.notInForce(e, c), e.gaps.LockedDown
 	cfg.Kernel, cfg.Firewalls = watchedKernel{e.kernel, n.met}, e.kernel.FirewallStatus
 	cfg.Fit = e.grower.Checker()
 	cfg.Monitor, cfg.Drift, cfg.Overuses = o.events, o.drift.Report, o.shares.List
@@ -80,7 +80,7 @@ func (n agent) serverConfig(ctx context.Context, listener net.Listener, o *obser
 	}
 	cfg.Cluster, cfg.Node, cfg.Worker, cfg.TunnelPort = n.Cluster, n.Node, n.Worker, n.TunnelPort
 	cfg.Past, cfg.Admit, cfg.Logger = n.past, upgrade.Admit, n.Logger
-	cfg.Members, cfg.Authority = c.Membership, c.Admitter.Authority
+	cfg.Members, cfg.CA = c.Membership, c.Admitter.Authority
 	cfg.Voters, cfg.OtherNodes = n.peers.Addresses, n.otherNodes
 	for _, check := range n.parts.Checks() {
 		cfg.Checks = append(cfg.Checks, server.Check(check))

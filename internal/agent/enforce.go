@@ -154,7 +154,7 @@ func (n agent) newEnforcer(h host, j journal) (e *enforcer, err error) {
 }
 
 // shipFacts returns the part that appends the events that wait for the log, and updates the kernel.
-func (n agent) shipFacts(e *enforcer) component.Part {
+func (n agent) shipFacts(e *enforcer) component.Component {
 	resync := func(ctx context.Context) {
 		if err := e.loop.Resync(ctx); err != nil && ctx.Err() == nil {
 			n.Logger.Warn("the tables do not follow the log yet; it is tried again", "error", err)

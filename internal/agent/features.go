@@ -33,7 +33,7 @@ func (n agent) forFeatures() *node.Agent {
 		Votes:           n.votes,
 		Listen:          n.listen,
 		FixedRanges:     n.fixedRanges,
-		Parts:           n.parts,
+		Components:      n.parts,
 		Log:             n.log,
 		Source:          n.source,
 		Past:            n.past,
@@ -62,7 +62,7 @@ func (n agent) steps(yield func(node.Steps) bool) {
 }
 
 // featureParts returns the parts of all features for one step.
-func (n agent) featureParts(step func(node.Steps) func(*node.Agent) []component.Part) (all []component.Part) {
+func (n agent) featureParts(step func(node.Steps) func(*node.Agent) []component.Component) (all []component.Component) {
 	for steps := range n.steps {
 		if parts := step(steps); parts != nil {
 			all = append(all, parts(n.env)...)
@@ -83,8 +83,8 @@ func (n agent) callFeatures(ctx context.Context, step func(node.Steps) func(cont
 	return nil
 }
 
-func journalStep(s node.Steps) func(*node.Agent) []component.Part       { return s.Journal }
-func hostStep(s node.Steps) func(*node.Agent) []component.Part          { return s.Host }
+func journalStep(s node.Steps) func(*node.Agent) []component.Component  { return s.Journal }
+func hostStep(s node.Steps) func(*node.Agent) []component.Component     { return s.Host }
 func observeStep(s node.Steps) func(context.Context, *node.Agent) error { return s.Observe }
-func memberStep(s node.Steps) func(*node.Agent) []component.Part        { return s.Member }
+func memberStep(s node.Steps) func(*node.Agent) []component.Component   { return s.Member }
 func serveStep(s node.Steps) func(context.Context, *node.Agent) error   { return s.Serve }

@@ -131,7 +131,7 @@ func (n agent) followOrchestrator(e *enforcer, c *membership, api *server.Server
 			}}
 			n.Orchestrator.Follow(ctx, orchestrator.FollowConfig{
 				Log: followed, Cluster: n.Cluster, Node: n.Node, Authority: token, Fits: e.grower.Checker().Policies, PodRanges: n.PodRanges,
-				InForce: func(ctx context.Context, on *fsm.Node, revision log.Revision) error {
+				Enforced: func(ctx context.Context, on *fsm.Node, revision log.Revision) error {
 					if on.Name == n.Node {
 						return e.loop.Wait(ctx, revision)
 					}

@@ -150,7 +150,7 @@ func (n agent) record(ctx context.Context, listener net.Listener, follower *reco
 	if err != nil {
 		return err
 	}
-	cfg.Log, cfg.NotInForce = n.log, follower.Stale
+	cfg.Log, cfg.NotEnforced = n.log, follower.Stale
 	api := n.newServer(cfg)
 	n.parts.Add(component.Func(func(ctx context.Context) error {
 		patience := laterList

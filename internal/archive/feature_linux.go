@@ -55,7 +55,7 @@ func (a *agent) open(_ context.Context, n *node.Agent) (err error) {
 		}
 		guard := &Guard{StateDir: n.StateDir, Writer: writer}
 		check = guard.Before(writer.Check)
-		n.Parts.Go(func(ctx context.Context) {
+		n.Components.Go(func(ctx context.Context) {
 			if guard.Await(ctx) {
 				writer.Run(ctx)
 			}
@@ -65,11 +65,11 @@ func (a *agent) open(_ context.Context, n *node.Agent) (err error) {
 	if a.flowsMaxAge > 0 {
 		check = summaries.After(check)
 	}
-	n.Parts.Add(component.Status(checkArchive, check))
+	n.Components.Add(component.Status(checkArchive, check))
 	if a.parquet && n.Votes {
 		tables := NewTableWriter(writer, summaries.Folder())
-		n.Parts.Go(tables.Run)
-		n.Parts.Add(component.Status(checkParquet, tables.Check))
+		n.Components.Go(tables.Run)
+		n.Components.Add(component.Status(checkParquet, tables.Check))
 	}
 	return nil
 }
@@ -122,7 +122,7 @@ func (a *agent) keepFlows(n *node.Agent, writer *Writer) *FlowArchivePart {
 		MaxAge:    maxAge,
 		Logger:    n.Logger,
 	})
-	n.Parts.Add(summaries)
+	n.Components.Add(summaries)
 	n.API.Provide(summaries.Store)
 	n.API.ArchivedFrom, n.API.SendLastFlows = summaries.ArchivedFrom, summaries.SendLast
 	if !toArchive {

@@ -45,9 +45,9 @@ const UndecidedAnswer = "undecided"
 // QualifyAnswer adds what the server knows beside the log. The caller must call [CompleteAnswer] afterwards. An agent that has seen the
 // packets fail knows what the client experiences, so its outcome stays.
 func QualifyAnswer(w *varvev1.WhyResponse, q states.Qualified) {
-	w.Findings, w.Doubts = slices.Concat(q.Findings, w.Findings), q.Doubts
+	w.Findings, w.Doubts = slices.Concat(q.Findings, w.Findings), q.Gaps
 	ofRecorder := finding.First(q.Findings, finding.Recorder) != nil
-	if len(q.Doubts) > 0 && (ofRecorder || !w.Evidence.GetFailing()) {
+	if len(q.Gaps) > 0 && (ofRecorder || !w.Evidence.GetFailing()) {
 		w.Outcome = UndecidedAnswer
 	}
 }

@@ -99,7 +99,7 @@ func auditParty(view fsm.View, words string, p verdict.Party) *varvev1.AuditPart
 	if !p.Addr.IsValid() {
 		words = p.String()
 	}
-	v := convert.VerdictParty(view, words, p)
+	v := convert.VerdictPeer(view, words, p)
 	return &varvev1.AuditParty{Name: v.Name, Endpoint: v.Endpoint, Address: v.Address, Identity: v.Identity, Labels: v.Labels, Node: v.Node}
 }
 

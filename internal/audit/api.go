@@ -26,7 +26,7 @@ type AuditService struct {
 	TunnelPort    int
 	Log           states.Source
 	Past          *past.Past
-	InForce       func() ([]digestlog.Record, error) // the digests of the tables that were in force; may be nil
+	Enforced      func() ([]digestlog.Record, error) // the digests of the tables that were in force; may be nil
 	ReplayCluster func(context.Context, *varvev1.AuditReplayRequest, func(*varvev1.ReplayUpdate)) (*varvev1.AuditReplayResponse, error)
 	Auditor       *Auditor
 	Evidence      *ConnectionReader

@@ -21,16 +21,16 @@ const maxMismatches = 100
 
 // Verify implements AuditService.
 func (s *AuditService) Verify(ctx context.Context, req *connect.Request[varvev1.AuditVerifyRequest]) (*connect.Response[varvev1.AuditVerifyResponse], error) {
-	if s.InForce == nil && len(req.Msg.Witnesses) > 0 {
+	if s.Enforced == nil && len(req.Msg.Witnesses) > 0 {
 		return s.verifyHeads(ctx, req.Msg)
 	}
 	if s.Node == recorded.Node {
 		return nil, apierr.FailedPrecondition("a recorder has no datapath, and so no tables; `varve log verify` checks its log")
 	}
-	if s.InForce == nil {
+	if s.Enforced == nil {
 		return nil, apierr.FailedPrecondition("an archive has no record of the tables that were in force; ask an agent, without --log")
 	}
-	records, err := s.InForce()
+	records, err := s.Enforced()
 	if err != nil {
 		return nil, connect.NewError(connect.CodeInternal, err)
 	}

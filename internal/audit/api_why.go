@@ -73,10 +73,10 @@ func (s *AuditService) why(ctx context.Context, req *varvev1.WhyRequest, atNS in
 	why, err := auditor.Investigate(ctx, q.Question, moment.Revision, sources)
 	if absent, ok := errors.AsType[*AbsentError](err); ok && absent.LastSeen == 0 {
 		whole, _ := s.Past.View(ctx, moment.Revision) // without it there is no hint
-		err = fmt.Errorf("%w%s", err, apierr.PartyHint(whole, access.LimitFrom(ctx), q.ends.From, q.ends.To))
+		err = fmt.Errorf("%w%s", err, apierr.PeerHint(whole, access.LimitFrom(ctx), q.ends.From, q.ends.To))
 	}
 	if errors.Is(err, past.ErrAbsent) {
-		err = s.States.DoubtAbsence(ctx, err, moment, q.ends)
+		err = s.States.QualifyAbsence(ctx, err, moment, q.ends)
 	}
 	if err != nil {
 		return nil, apierr.FromPast(ctx, err)
@@ -229,7 +229,7 @@ func (s *AuditService) addResult(ctx context.Context, auditor *Auditor, resp *va
 	if errors.Is(err, past.ErrAbsent) {
 		view, viewErr := s.Past.View(ctx, at)
 		resp.Outcome, resp.Reason = Absent.String(), Absent.String()
-		resp.Explanation = err.Error() + apierr.PartyHint(view, nil, q.ends.From, q.ends.To)
+		resp.Explanation = err.Error() + apierr.PeerHint(view, nil, q.ends.From, q.ends.To)
 		return viewErr
 	}
 	if err != nil {
@@ -241,7 +241,7 @@ func (s *AuditService) addResult(ctx context.Context, auditor *Auditor, resp *va
 	}
 	qualified := s.States.Qualify(ctx, view, a, q.TimeNS, present)
 	resp.Outcome, resp.Reason, resp.Explanation = Denied.String(), string(a.Result), a.Text
-	resp.Doubts = qualified.Doubts
+	resp.Doubts = qualified.Gaps
 	switch locked := s.States.Lockdown(view, a, q.TimeNS); {
 	case len(resp.Doubts) > 0:
 		resp.Outcome, resp.Explanation = UndecidedAnswer, a.Text+" "+finding.Text(resp.Doubts...)
@@ -298,11 +298,11 @@ func parseQuestion(req questionRequest) (q question, err error) {
 	}
 	q.ends.From, err = peerref.Parse(req.GetFrom())
 	if err != nil {
-		return q, apierr.Invalid("%v: from: %v", past.ErrQuestion, err)
+		return q, apierr.Invalid("%v: from: %v", past.ErrQuery, err)
 	}
 	q.ends.To, err = peerref.Parse(req.GetTo())
 	if err != nil {
-		return q, apierr.Invalid("%v: to: %v", past.ErrQuestion, err)
+		return q, apierr.Invalid("%v: to: %v", past.ErrQuery, err)
 	}
 	q.DNSName = req.GetRequest().GetDnsName()
 	q.Request, q.ServerName, err = convert.RequestAsked(req.GetRequest(), q.Port.Protocol)

@@ -354,7 +354,7 @@ func credentialText(c *eventpb.CredentialIssued) string {
 		text += " to " + c.Name
 	}
 	if c.Scope != nil {
-		text += ", who " + phrase.Rights(c.Scope)
+		text += ", who " + phrase.Permissions(c.Scope)
 	}
 	if c.ExpiresUnixNs != 0 {
 		text += ", until " + timeText(c.ExpiresUnixNs)

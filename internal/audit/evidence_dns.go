@@ -43,7 +43,7 @@ type EvidenceLookups struct {
 }
 
 // LookupsOf reads the DNS queries of a pod's workload. name is the one that the connection needs.
-func LookupsOf(ctx context.Context, source EvidenceSource, q EvidenceQuestion, client *fsm.Endpoint, name string) (found EvidenceLookups) {
+func LookupsOf(ctx context.Context, source EvidenceSource, q EvidenceRequest, client *fsm.Endpoint, name string) (found EvidenceLookups) {
 	query := EvidenceQuery{Pod: client.Ref.String(), Nodes: []string{client.Node}, Patient: q.Present, DNSName: name}
 	if !q.Present {
 		query.ToNS = q.UntilNS

@@ -14,8 +14,8 @@ import (
 	"github.com/varve-net/varve/verdict"
 )
 
-// EvidenceQuestion is a question with its verdict.
-type EvidenceQuestion struct {
+// EvidenceRequest is a question with its verdict.
+type EvidenceRequest struct {
 	View   fsm.View
 	Answer *verdict.Answer
 	// Dialled is the destination, if it was given as an address. Resolved are recent addresses of its DNS name.
@@ -50,7 +50,7 @@ var periods = []period{
 
 // SeenEvidence has the recorded connections of a Question.
 type SeenEvidence struct {
-	q       EvidenceQuestion
+	q       EvidenceRequest
 	servers *servers
 	rows    []row
 	// counted is the first period with such connections, or else the last one that was read.
@@ -71,7 +71,7 @@ type row struct {
 }
 
 // GatherEvidence reads the flow records. The error is one of WereBackends.
-func GatherEvidence(ctx context.Context, source EvidenceSource, q EvidenceQuestion) (*SeenEvidence, error) {
+func GatherEvidence(ctx context.Context, source EvidenceSource, q EvidenceRequest) (*SeenEvidence, error) {
 	s := &SeenEvidence{q: q, servers: serversOf(&q), counted: periods[0]}
 	query, ok := s.query()
 	if !ok {

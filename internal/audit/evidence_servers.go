@@ -49,7 +49,7 @@ type servers struct {
 	vacant    netip.AddrPort // what is dialled, if that is in a node's range and no pod has it
 }
 
-func serversOf(q *EvidenceQuestion) *servers {
+func serversOf(q *EvidenceRequest) *servers {
 	a := q.Answer
 	all := &servers{endpoints: map[server]*fsm.Endpoint{}, workloads: map[server]bool{}, port: a.Port, dialled: q.Dialled}
 	for _, b := range verdict.Backends(a) {

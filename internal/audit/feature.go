@@ -31,7 +31,7 @@ func (Feature) Routes(a *feature.API) {
 		TunnelPort:    a.TunnelPort,
 		Log:           a.Log,
 		Past:          a.Past,
-		InForce:       a.InForce,
+		Enforced:      a.Enforced,
 		ReplayCluster: a.Use[clusterReplayer]().ReplayCluster,
 		Evidence: &ConnectionReader{
 			Node:       a.Node,

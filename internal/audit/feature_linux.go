@@ -41,6 +41,6 @@ func reportDrops(_ context.Context, n *node.Agent) error {
 	asReader := func(limit *tenant.Limit) http.Handler {
 		return n.HandlerFor(func() (access.Actor, error) { return access.Reader("drop-events", limit), nil })
 	}
-	n.Parts.Go(func(ctx context.Context) { reporter.Run(ctx, asReader) })
+	n.Components.Go(func(ctx context.Context) { reporter.Run(ctx, asReader) })
 	return nil
 }

@@ -46,7 +46,7 @@ func (i *Investigation) All() []*findingpb.Finding {
 // inquiry is the state of one investigation.
 type inquiry struct {
 	Sources
-	question EvidenceQuestion
+	question EvidenceRequest
 	seen     *SeenEvidence
 	report   *EvidenceReport
 	// For a service that is given by its name: the log denies the look-up that its client needs, and the client's queries fail.
@@ -127,7 +127,7 @@ func (i *Investigation) adopt(other *Investigation, what EvidenceFinding, why ..
 
 // gather reads the evidence for an answer that has its verdict and its flip.
 func (in *inquiry) gather(ctx context.Context, a *Auditor, w *Why, view fsm.View) (err error) {
-	in.question = EvidenceQuestion{
+	in.question = EvidenceRequest{
 		View:       view,
 		Answer:     w.Answer,
 		ClientPods: w.workloads.From.Pods(view),

@@ -202,7 +202,7 @@ func BeganNS(w *Why) int64 {
 func (fi *OutageFinder) StillRefused(ctx context.Context, way flows.Edge, f *flows.Flow, span *OutageSpan) (*flows.Flow, error) {
 	type subject struct{ from, to, refused string }
 	subjectOf := func(g *flows.Flow) subject {
-		q := QuestionOf(g)
+		q := QueryOf(g)
 		return subject{q.From, q.To, RefusalText(&g.Request)}
 	}
 	asked, broken := map[subject]bool{subjectOf(f): true}, fi.Flows.Broken(f)
@@ -223,7 +223,7 @@ func (fi *OutageFinder) StillRefused(ctx context.Context, way flows.Edge, f *flo
 			return ErrTooMany
 		}
 		asked[subjectOf(g)] = true
-		q := QuestionOf(g)
+		q := QueryOf(g)
 		q.TimeNS = span.ToNS
 		switch answer, err := fi.Auditor.Answer(ctx, q, span.View.Revision()); {
 		case errors.Is(err, past.ErrAbsent):

@@ -28,7 +28,7 @@ func (fi *OutageFinder) Evaluate(ctx context.Context, f *flows.Flow) (why *Why, 
 	if dropped && !LogKnows(f.Reason) {
 		return nil, &finding.Finding{Kind: finding.NotPolicy, Reason: f.Reason.String()}
 	}
-	q := QuestionOf(f)
+	q := QueryOf(f)
 	why, err := fi.why(ctx, f, q)
 	disagrees := err == nil && dropped && why.Outcome == Allowed
 	// A pod's name stands for its IPv4 address if it has both.
@@ -70,8 +70,8 @@ func (fi *OutageFinder) droppedAnyway(ctx context.Context, f *flows.Flow, why *W
 	return &finding.Finding{Kind: finding.Unexplained, Reason: f.Reason.String(), Revisions: []uint64{uint64(why.Revision)}}
 }
 
-// QuestionOf returns the question that the log answers about a flow.
-func QuestionOf(f *flows.Flow) Question {
+// QueryOf returns the question that the log answers about a flow.
+func QueryOf(f *flows.Flow) Question {
 	q := Question{
 		From:   cmp.Or(f.SrcName, f.Src.String()),
 		To:     cmp.Or(f.DstName, f.Dst.String()),

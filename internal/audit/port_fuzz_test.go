@@ -19,7 +19,7 @@ func FuzzParsePort(f *testing.F) {
 			t.Errorf("%q is %+v, %v; want %d of protocol %d", text, p, err, number, protocol)
 		}
 		if err != nil {
-			if !errors.Is(err, past.ErrQuestion) {
+			if !errors.Is(err, past.ErrQuery) {
 				t.Errorf("%q: %v", text, err)
 			}
 			return

@@ -76,7 +76,7 @@ func ParsePort(s string) (Port, error) {
 		}
 	}
 	if !strings.ContainsAny(p.Name, "abcdefghijklmnopqrstuvwxyz") || given && p.Protocol == 0 {
-		return Port{}, fmt.Errorf("%w: %w; or give the name of a port of the destination", past.ErrQuestion, err)
+		return Port{}, fmt.Errorf("%w: %w; or give the name of a port of the destination", past.ErrQuery, err)
 	}
 	return p, nil
 }
@@ -118,20 +118,20 @@ func (q Question) parse() (_ Question, err error) {
 		q.from, err = peerref.Parse(q.From)
 	}
 	if err != nil {
-		return q, fmt.Errorf("%w: from: %w", past.ErrQuestion, err)
+		return q, fmt.Errorf("%w: from: %w", past.ErrQuery, err)
 	}
 	if q.from.Name != "" {
 		return q, fmt.Errorf("%w: from: %q is a DNS name, which cannot open a connection; give an endpoint or an address",
-			past.ErrQuestion, q.From)
+			past.ErrQuery, q.From)
 	}
 	if q.from.IsService() {
-		return q, fmt.Errorf("%w: from: %q is a service, which cannot open a connection; give one of its backends", past.ErrQuestion, q.From)
+		return q, fmt.Errorf("%w: from: %q is a service, which cannot open a connection; give one of its backends", past.ErrQuery, q.From)
 	}
 	if q.To == "" || q.To != q.to.String() {
 		q.to, err = peerref.Parse(q.To)
 	}
 	if err != nil {
-		return q, fmt.Errorf("%w: to: %w", past.ErrQuestion, err)
+		return q, fmt.Errorf("%w: to: %w", past.ErrQuery, err)
 	}
 	return q, nil
 }

@@ -207,12 +207,12 @@ func TestQuestionsThatMakeNoSense(t *testing.T) {
 		{"www.example.com", "shop/db", "a DNS name, which cannot open a connection"},
 		{"shop/db", "a..b", "to"},
 	} {
-		if _, err := why(t, m, c.from, c.to, "80", 5); !errors.Is(err, past.ErrQuestion) || !strings.Contains(err.Error(), c.says) {
+		if _, err := why(t, m, c.from, c.to, "80", 5); !errors.Is(err, past.ErrQuery) || !strings.Contains(err.Error(), c.says) {
 			t.Errorf("%q to %q: %v", c.from, c.to, err)
 		}
 	}
 	for _, p := range []string{"", "0", "65536", "http/nope", "-", "80/xyz", "http/icmp", "300/icmp"} {
-		if got, err := ParsePort(p); !errors.Is(err, past.ErrQuestion) {
+		if got, err := ParsePort(p); !errors.Is(err, past.ErrQuery) {
 			t.Errorf("port %q: %+v, %v", p, got, err)
 		}
 	}

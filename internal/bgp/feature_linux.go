@@ -53,7 +53,7 @@ func (a *agent) checkSettings(_ *node.Config, p *setting.Problems) {
 		a.starter, speakerChild, speakerExternal)
 }
 
-func (a *agent) hostParts(n *node.Agent) []component.Part {
+func (a *agent) hostParts(n *node.Agent) []component.Component {
 	c := Config{
 		Node:        n.Node,
 		Folder:      speakerlink.FolderOf(n.Socket),
@@ -73,7 +73,7 @@ func (a *agent) hostParts(n *node.Agent) []component.Part {
 	n.Provide(speaker)
 	n.API.Provide(speaker)
 	n.AboutOthers = append(n.AboutOthers, CheckName)
-	return []component.Part{speaker}
+	return []component.Component{speaker}
 }
 
 func scrape(n *node.Agent, s metrics.Scrape) {

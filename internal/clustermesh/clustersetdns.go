@@ -41,7 +41,7 @@ const (
 var _ component.Starter = (*clustersetDNS)(nil)
 
 // NewClusterSetDNS returns the part that answers at an address, over UDP and TCP.
-func NewClusterSetDNS(address string, listen net.ListenConfig, view func() fsm.View) component.Part {
+func NewClusterSetDNS(address string, listen net.ListenConfig, view func() fsm.View) component.Component {
 	return &clustersetDNS{address: address, listen: listen, view: view}
 }
 

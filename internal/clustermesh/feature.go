@@ -15,7 +15,7 @@ func (Feature) Provide(a *feature.API) {
 		Node:       a.Node,
 		TunnelPort: a.TunnelPort,
 		Log:        a.Log,
-		Authority:  a.Authority,
+		Authority:  a.CA,
 		Members:    a.Members,
 		Reach:      a.Reach,
 		Access:     a.Access,

@@ -61,12 +61,12 @@ func (a *agent) fill(c *node.Config, _ *pflag.FlagSet) error {
 	return setting.CheckInterval("clustermesh-staleness", c.ClusterMeshStaleness)
 }
 
-func (a *agent) hostParts(n *node.Agent) []component.Part {
-	return []component.Part{component.If(a.dnsAddress != "", NewClusterSetDNS(a.dnsAddress, n.Listen, n.Log.View))}
+func (a *agent) hostParts(n *node.Agent) []component.Component {
+	return []component.Component{component.If(a.dnsAddress != "", NewClusterSetDNS(a.dnsAddress, n.Listen, n.Log.View))}
 }
 
-func memberParts(n *node.Agent) []component.Part {
-	return []component.Part{component.Status("clustermesh", func(context.Context) (string, error) { return checkClusters(n.Log.View()) })}
+func memberParts(n *node.Agent) []component.Component {
+	return []component.Component{component.Status("clustermesh", func(context.Context) (string, error) { return checkClusters(n.Log.View()) })}
 }
 
 // remoteClusters returns the names of the connected clusters.

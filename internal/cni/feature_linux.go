@@ -70,7 +70,7 @@ func (a *agent) fill(c *node.Config, flags *pflag.FlagSet) error {
 	return nil
 }
 
-func (a *agent) hostParts(n *node.Agent) []component.Part {
+func (a *agent) hostParts(n *node.Agent) []component.Component {
 	if n.CNI == nil {
 		return nil
 	}
@@ -84,5 +84,5 @@ func (a *agent) hostParts(n *node.Agent) []component.Part {
 		Routed:    n.CNI.Routed,
 		Logger:    n.Logger,
 	}
-	return []component.Part{component.Task(installer.Run)}
+	return []component.Component{component.Task(installer.Run)}
 }

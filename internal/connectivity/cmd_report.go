@@ -20,7 +20,7 @@ type report struct {
 	Namespace string            `json:"namespace"`
 	Nodes     []string          `json:"nodes"`
 	Checks    []Result          `json:"checks"`
-	Doubts    []json.RawMessage `json:"doubts"`
+	Gaps      []json.RawMessage `json:"doubts"`
 
 	out    *output.Printer
 	began  time.Time
@@ -56,7 +56,7 @@ func (r *report) add(result Result) {
 	case Skipped:
 		colour = r.out.Colors.Warn
 		doubt := &finding.Finding{Kind: finding.NotTested, Name: result.Name, Detail: result.Message}
-		r.answer.Doubts = append(r.answer.Doubts, finding.Doubts(doubt)...)
+		r.answer.Gaps = append(r.answer.Gaps, finding.Doubts(doubt)...)
 	case NotApplicable:
 	}
 	r.printf("%s %-36s %s\n", colour.Sprintf("%-7s", word), result.Name, human.Printable(result.Message))
@@ -91,7 +91,7 @@ func (r *report) end(ctx context.Context, err error) error {
 }
 
 func (r *report) printDocument() (err error) {
-	r.Doubts, err = r.answer.JSON()
+	r.Gaps, err = r.answer.JSON()
 	if err != nil {
 		return err
 	}

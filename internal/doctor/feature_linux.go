@@ -12,10 +12,10 @@ func (Feature) Agent() node.Hooks {
 	}
 }
 
-func hostParts(n *node.Agent) []component.Part {
+func hostParts(n *node.Agent) []component.Component {
 	needs := func() Config { return RunningNeeds(&n.Config, n.Log.View()) }
 	machine, networks := &Watcher{Config: needs}, &NetworkWatcher{Config: needs}
-	return []component.Part{
+	return []component.Component{
 		component.Task(machine.Run, component.Check{Name: "machine", Run: machine.Check}),
 		component.Task(networks.Run, component.Check{Name: CheckOtherNetworks, Run: networks.Check}),
 	}

@@ -67,7 +67,7 @@ type Config struct {
 }
 
 // New returns the part that encrypts. Without a source of keys, it turns off what an earlier agent has set up.
-func New(c Config) component.Part {
+func New(c Config) component.Component {
 	if c.KeyFile == "" && !c.ByCertificate {
 		return component.Task(c.end)
 	}

@@ -29,7 +29,7 @@ type agent struct {
 	series series
 }
 
-func (a *agent) hostParts(n *node.Agent) []component.Part {
+func (a *agent) hostParts(n *node.Agent) []component.Component {
 	c := Config{
 		Node:        n.Node,
 		Settings:    dataplane.Encryption{Port: uint16(n.TunnelPort)},
@@ -46,5 +46,5 @@ func (a *agent) hostParts(n *node.Agent) []component.Part {
 		c.KeyFile, c.ByCertificate, c.Settings.Strict, c.Nodes = e.KeyFile, e.Certificates, e.Strict, e.Nodes
 		c.ExemptPorts = exemptPortsSetting(e)
 	}
-	return []component.Part{New(c)}
+	return []component.Component{New(c)}
 }

@@ -42,7 +42,7 @@ type AdopterConfig struct {
 }
 
 // NewAdopter returns the part.
-func NewAdopter(c AdopterConfig) component.Part {
+func NewAdopter(c AdopterConfig) component.Component {
 	return &adopter{AdopterConfig: c, seen: map[string]bool{}}
 }
 

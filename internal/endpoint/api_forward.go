@@ -67,7 +67,7 @@ func change[Q, A any](
 	}
 	// The caller's next command at this node must see the change.
 	changed := resp.Any().(interface{ GetEndpoint() *varvev1.Endpoint }).GetEndpoint()
-	return changed, s.Writer.InForce(ctx, log.Revision(changed.GetRevision()))
+	return changed, s.Writer.Enforced(ctx, log.Revision(changed.GetRevision()))
 }
 
 // author returns the name for the event. For a forwarded change, that is the user and the node that the user has called.

@@ -35,7 +35,7 @@ func (s *NamespaceService) Apply(
 	if err != nil {
 		return nil, err
 	}
-	if err := s.Writer.InForce(ctx, r.Revision); err != nil {
+	if err := s.Writer.Enforced(ctx, r.Revision); err != nil {
 		return nil, err
 	}
 	view, err := s.Writer.ViewAfter(ctx, r)

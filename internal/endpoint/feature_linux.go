@@ -32,8 +32,8 @@ func addSettings(l *setting.List, c *node.Config) {
 		Example(true).Needs("encryption.enabled=false")
 }
 
-func hostParts(n *node.Agent) []component.Part {
-	return []component.Part{component.If(n.ManageExisting, NewAdopter(adoptConfig(n))), CollectConntrack(n.Kernel)}
+func hostParts(n *node.Agent) []component.Component {
+	return []component.Component{component.If(n.ManageExisting, NewAdopter(adoptConfig(n))), CollectConntrack(n.Kernel)}
 }
 
 func adoptConfig(n *node.Agent) AdopterConfig {

@@ -23,7 +23,7 @@ const gcPressedRows = 1 << 15
 
 // CollectConntrack returns the part that removes expired conntrack entries at regular intervals, which are shorter while
 // there are many.
-func CollectConntrack(dp *dataplane.Dataplane) component.Part {
+func CollectConntrack(dp *dataplane.Dataplane) component.Component {
 	return component.Func(func(ctx context.Context) error { return collect(ctx, dp) })
 }
 

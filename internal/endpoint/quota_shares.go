@@ -85,7 +85,7 @@ func (o *QuotaWatcher) List() []datapath.Overuse {
 	return o.now
 }
 
-// Run implements [part.Part].
+// Run implements [component.Component].
 func (o *QuotaWatcher) Run(ctx context.Context) error {
 	var outside sync.WaitGroup
 	outside.Go(func() { o.beyond.run(ctx) })

@@ -15,10 +15,10 @@ func (Feature) Agent() node.Hooks {
 	}
 }
 
-func correctTime(n *node.Agent) []component.Part {
+func correctTime(n *node.Agent) []component.Component {
 	corrector := &TimeCorrector{
 		Author: n.Author(), History: n.Past, Now: time.Now, Logger: n.Logger,
 		Trusted: func() bool { return n.Coordinates() && n.Log.CheckClock() == nil },
 	}
-	return []component.Part{component.If(n.Votes, component.Task(corrector.Run))}
+	return []component.Component{component.If(n.Votes, component.Task(corrector.Run))}
 }

@@ -42,7 +42,7 @@ func (s *FlowService) observeAll(ctx context.Context, req *varvev1.ObserveReques
 	a := &allFlows{service: s, filter: req.Filter, keep: keep}
 	a.Period, a.Read = &varvev1.FlowPeriod{FromUnixNs: from, ToUnixNs: to}, a.readNode
 	a.Last, a.Follow, a.Send = int(min(req.Last, math.MaxInt32)), req.Follow, send
-	a.WithDoubts = req.WithDoubts
+	a.WithGaps = req.WithDoubts
 	a.Span = func(r *varvev1.ObserveResponse) (int64, int64) {
 		return cmp.Or(r.GetFlow().GetFirstUnixNs(), r.GetGap().GetFromUnixNs()), cmp.Or(r.GetFlow().GetLastUnixNs(), r.GetGap().GetToUnixNs())
 	}

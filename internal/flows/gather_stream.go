@@ -42,7 +42,7 @@ type GatherStream[T any] struct {
 	// Read sends the entries of a node. other is nil for this node.
 	Read         func(ctx context.Context, other *fanout.Node, part fanin.Part, send func(T) error) error
 	SendCoverage func(*varvev1.Coverage) error
-	WithDoubts   bool // as in ObserveRequest
+	WithGaps     bool // as in ObserveRequest
 
 	mu    sync.Mutex
 	nodes map[string]*varvev1.NodeCoverage
@@ -108,7 +108,7 @@ func (c *GatherStream[T]) Run(ctx context.Context, s *GatherNodes) error {
 	c.Live = func() error {
 		live = true
 		covered := c.coverage(s)
-		if c.WithDoubts {
+		if c.WithGaps {
 			if err := s.markGone(ctx, covered, askedNS, s.Former(ctx, c.Period)); err != nil {
 				return err
 			}

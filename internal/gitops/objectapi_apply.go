@@ -135,7 +135,7 @@ func (s *ObjectService) Apply(
 		return nil, err
 	}
 	revision := log.Revision(cmp.Or(resp.Revision, resp.BaseRevision))
-	if err := s.Writer.InForce(ctx, revision); err != nil {
+	if err := s.Writer.Enforced(ctx, revision); err != nil {
 		return nil, err
 	}
 	if c.Wait {

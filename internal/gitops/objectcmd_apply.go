@@ -76,7 +76,7 @@ does not confirm it.`,
 			if err != nil {
 				return err
 			}
-			answer := conclude.Answer{Doubts: resp.Msg.Doubts}
+			answer := conclude.Answer{Gaps: resp.Msg.Doubts}
 			return answer.Print(out, resp.Msg, func() { printApplied(out, req, resp.Msg, o.dryRun) })
 		}),
 	}

@@ -61,7 +61,7 @@ func (a *agent) checkSettings(c *node.Config, p *setting.Problems) {
 }
 
 func (a *agent) countFlows(_ context.Context, n *node.Agent) error {
-	n.Parts.Add(component.If(len(a.enabled) > 0, NewMetrics(MetricsConfig{
+	n.Components.Add(component.If(len(a.enabled) > 0, NewMetrics(MetricsConfig{
 		Metrics:  a.enabled,
 		Registry: a.registry,
 		Flows:    n.Use[*proxy.MonitorEvents]().CountWith,

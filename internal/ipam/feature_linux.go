@@ -23,14 +23,14 @@ type agent struct {
 	ipam string
 }
 
-func hostParts(n *node.Agent) []component.Part {
+func hostParts(n *node.Agent) []component.Component {
 	ranges := Ranges{Author: n.Author(), Log: n.Log, Orchestrated: n.PodRanges, Logger: n.Logger}
 	foreign := n.Use[*Foreign]()
-	return []component.Part{ranges.Status(n.Use[*endpoint.Manager](), foreign), foreign, followRanges(n), reclaimAddresses(n)}
+	return []component.Component{ranges.Status(n.Use[*endpoint.Manager](), foreign), foreign, followRanges(n), reclaimAddresses(n)}
 }
 
 // followRanges returns the part that follows the orchestrator's ranges for this node, if it gives some.
-func followRanges(n *node.Agent) component.Part {
+func followRanges(n *node.Agent) component.Component {
 	given := n.NodeRanges()
 	if given == nil {
 		return nil
@@ -42,7 +42,7 @@ func followRanges(n *node.Agent) component.Part {
 }
 
 // reclaimAddresses returns the part that deletes the endpoints of containers that have ended without a CNI DEL.
-func reclaimAddresses(n *node.Agent) component.Part {
+func reclaimAddresses(n *node.Agent) component.Component {
 	r := &Reclaimer{
 		Node:      n.Node,
 		Ranges:    []netip.Prefix{n.IPv4Range, n.IPv6Range},

@@ -90,7 +90,7 @@ func rangeRequest(added *eventpb.NodeRangeAdded) *eventpb.Event {
 
 // Status returns the part that says whether one more container can get its addresses. That never fails its check, since the
 // others work; an address that two containers have does. The CNI plugin reads the message for STATUS.
-func (n Ranges) Status(m *endpoint.Manager, foreign *Foreign) component.Part {
+func (n Ranges) Status(m *endpoint.Manager, foreign *Foreign) component.Component {
 	return component.Status("ipam", func(context.Context) (string, error) {
 		return n.left(m.View(), m.Local(), m.IPv4Range, m.IPv6Range), errors.Join(foreign.Err(), hostConflicts(m))
 	})

@@ -40,7 +40,7 @@ type Reclaimer struct {
 	since map[uint32]time.Time // when each endpoint, by id, began to look lost
 }
 
-// Run implements [part.Part].
+// Run implements [component.Component].
 func (r *Reclaimer) Run(ctx context.Context) error {
 	for range timing.Every(ctx, reclaimEvery) {
 		if err := r.round(ctx, time.Now()); err != nil && ctx.Err() == nil {

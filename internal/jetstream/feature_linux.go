@@ -67,7 +67,7 @@ func (a *agent) openFeed(_ context.Context, n *node.Agent) error {
 		return nil
 	}
 	if !n.Votes {
-		n.Parts.Add(component.Status(CheckName, func(context.Context) (string, error) {
+		n.Components.Add(component.Status(CheckName, func(context.Context) (string, error) {
 			return "the voters send the log; `varve cluster status` shows their problems", nil
 		}))
 		return nil
@@ -77,7 +77,7 @@ func (a *agent) openFeed(_ context.Context, n *node.Agent) error {
 		File: filepath.Join(n.StateDir, "jetstream.json"), Log: n.Log, Past: n.Past, Leads: n.Leads, Logger: n.Logger,
 		Fetching: func() bool { return len(n.Log.History().Awaited()) > 0 },
 	})
-	n.Parts.Add(feed)
+	n.Components.Add(feed)
 	n.Provide(feed)
 	n.HoldHistory(feed.Fed)
 	n.CredentialFiles = append(n.CredentialFiles, feed.CredentialsErr)

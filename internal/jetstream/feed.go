@@ -79,8 +79,8 @@ type Feed struct {
 }
 
 var (
-	_ component.Part    = (*Feed)(nil)
-	_ component.Checker = (*Feed)(nil)
+	_ component.Component = (*Feed)(nil)
+	_ component.Checker   = (*Feed)(nil)
 )
 
 // New returns a Feed. It does not connect yet.
@@ -89,7 +89,7 @@ func New(c Config) *Feed {
 	return &Feed{Config: c, batch: 1, options: followCredentials(c.Credentials)}
 }
 
-// Run implements [component.Part]. It tries again after every error, so it returns only when ctx ends.
+// Run implements [component.Component]. It tries again after every error, so it returns only when ctx ends.
 func (f *Feed) Run(ctx context.Context) error {
 	f.load()
 	defer f.save()

@@ -68,7 +68,7 @@ func (a *agent) connect(c *node.Config) error {
 }
 
 // hostParts returns the part that checks the connection to the API server.
-func hostParts(n *node.Agent) []component.Part {
+func hostParts(n *node.Agent) []component.Component {
 	n.AboutOthers = append(n.AboutOthers, apiroute.CheckName)
 	o := n.Orchestrator
 	if o == nil {
@@ -82,7 +82,7 @@ func hostParts(n *node.Agent) []component.Part {
 	run := func(ctx context.Context) {
 		router.Run(ctx, func() []netip.AddrPort { return apiServersInLog(n) }, n.Logger)
 	}
-	return []component.Part{component.Task(run, component.Check{Name: apiroute.CheckName, Run: router.Check})}
+	return []component.Component{component.Task(run, component.Check{Name: apiroute.CheckName, Run: router.Check})}
 }
 
 func apiServersInLog(n *node.Agent) (servers []netip.AddrPort) {

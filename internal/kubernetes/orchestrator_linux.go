@@ -87,7 +87,7 @@ func (k kubernetesAgent) follower(f orchestrator.FollowConfig) *Follower {
 		BlocksMatchPods: k.blocksMatchPods,
 		Connects:        k.isCNI,
 		Fits:            f.Fits,
-		InForce:         f.InForce,
+		InForce:         f.Enforced,
 		PodRanges:       f.PodRanges,
 		Edge:            k.vips,
 		RecordUsers:     k.recordUsers,

@@ -31,18 +31,18 @@ type agent struct {
 	series *Series
 }
 
-func (a *agent) hostParts(n *node.Agent) []component.Part {
+func (a *agent) hostParts(n *node.Agent) []component.Component {
 	announcer := New(Config{
 		Cluster: n.Cluster, Node: n.Node, Services: n.Services != nil, IPv4: n.EnableIPv4, IPv6: n.EnableIPv6,
 		Kernel: n.Kernel.L2(), Keys: n.Use[*witnesses.SigningKeys](), Metrics: a.series, Logger: n.Logger,
 	})
 	n.Use[*service.Balancer]().Attached = announcer.Wake
 	n.Provide(announcer)
-	return []component.Part{announcer}
+	return []component.Component{announcer}
 }
 
 // addressOwners returns the part that decides which node announces each address, and gives it to the API.
-func (a *agent) addressOwners(n *node.Agent) []component.Part {
+func (a *agent) addressOwners(n *node.Agent) []component.Component {
 	announcer, speaker := n.Use[*Announcer](), n.Use[*bgp.BGP]()
 	announcer.LeaderErr = n.Reporter.Err
 	cfg := owners.Config{
@@ -53,7 +53,7 @@ func (a *agent) addressOwners(n *node.Agent) []component.Part {
 			leader, _ := n.Log.Leader()
 			return leader != "" || (!n.Votes && n.Reporter.Err() == nil)
 		},
-		InForce: func(ctx context.Context, revision log.Revision) log.Revision {
+		Enforced: func(ctx context.Context, revision log.Revision) log.Revision {
 			if n.Log.Wait(ctx, revision) == nil {
 				_ = n.Loop.Wait(ctx, revision) // the result says how far it has come
 			}
@@ -83,7 +83,7 @@ func (a *agent) addressOwners(n *node.Agent) []component.Part {
 	}
 	n.Provide(chooser)
 	n.AddStatusLine("owners", chooser.Status)
-	return []component.Part{chooser}
+	return []component.Component{chooser}
 }
 
 // restarts reports whether the agent, which was asked to end, is known to start again at once.

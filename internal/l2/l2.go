@@ -153,7 +153,7 @@ func (a *Announcer) Announced(ctx context.Context) log.Revision {
 	return 0
 }
 
-// Run implements [component.Part].
+// Run implements [component.Component].
 func (a *Announcer) Run(ctx context.Context) error {
 	defer func() {
 		a.mu.Lock()

@@ -39,7 +39,7 @@ func (a *agent) serve(ctx context.Context, n *node.Agent) error {
 	}
 	p, err := OpenPortal(ctx, PortalConfig{Address: a.address, Provider: n.Logins, API: n.HandlerFor, Logger: n.Logger})
 	if err == nil {
-		n.Parts.Add(p)
+		n.Components.Add(p)
 	}
 	return err
 }

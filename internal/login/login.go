@@ -26,8 +26,8 @@ const (
 // ErrNoRequest is returned by [orchestrator.LoginCluster.Take] if no request with that name and [Signer] exists.
 var ErrNoRequest = errors.New("no CertificateSigningRequest of the signer " + Signer + " has this name")
 
-// Rights are what a login gives.
-type Rights struct {
+// Permissions are what a login gives.
+type Permissions struct {
 	User  string
 	Limit *tenant.Limit
 }

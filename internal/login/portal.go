@@ -82,7 +82,7 @@ func listen(ctx context.Context, address string) (net.Listener, error) {
 	return l, nil
 }
 
-// Run implements [component.Part].
+// Run implements [component.Component].
 func (s *Portal) Run(ctx context.Context) error {
 	protocols := new(http.Protocols)
 	protocols.SetHTTP1(true)

@@ -58,7 +58,7 @@ type Server struct {
 type digest = [sha256.Size]byte
 
 type session struct {
-	Rights
+	Permissions
 	until, tried time.Time
 }
 
@@ -84,16 +84,16 @@ func (s *Server) Handler() http.Handler {
 }
 
 // Lookup returns a function that gives the present rights of the bearer token in a header, or [ErrEnded].
-func (s *Server) Lookup(h http.Header) func() (Rights, error) {
+func (s *Server) Lookup(h http.Header) func() (Permissions, error) {
 	id := digestOf(h)
-	return func() (Rights, error) {
+	return func() (Permissions, error) {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		found := s.sessions[id]
 		if found == nil || found.hasEnded() {
-			return Rights{}, ErrEnded
+			return Permissions{}, ErrEnded
 		}
-		return found.Rights, nil
+		return found.Permissions, nil
 	}
 }
 
@@ -170,7 +170,7 @@ func (s *Server) finish(ctx context.Context, id digest, r finishRequest) (finish
 		return finishResponse{}, fmt.Errorf("user %s: %w", user.Name, err)
 	}
 	return finishResponse{Unreviewed: unreviewed}, s.keep(id,
-		&session{Rights: Rights{User: user.Name, Limit: limit}, until: until, tried: time.Now()})
+		&session{Permissions: Permissions{User: user.Name, Limit: limit}, until: until, tried: time.Now()})
 }
 
 // mayRenew reports whether a secret has a session that was not renewed a moment ago.

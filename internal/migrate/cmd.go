@@ -86,13 +86,13 @@ With -o values, standard output has only the values, and the report goes to stan
 			if err != nil {
 				return err
 			}
-			answer := conclude.Answer{Doubts: doubtsOf(report.Lines)}
+			answer := conclude.Answer{Gaps: doubtsOf(report.Lines)}
 			if recorder {
 				doubts, err := compareVerdicts(cmd.Context(), conn, since, report)
 				if err != nil {
 					return err
 				}
-				answer.Doubts = append(answer.Doubts, doubts...)
+				answer.Gaps = append(answer.Gaps, doubts...)
 			}
 			answer.Final = !report.OK // what is not checked needs a decision too
 			return cmp.Or(printMigration(out, report, answer), answer.Exit())

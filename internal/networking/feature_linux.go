@@ -31,12 +31,12 @@ type agent struct {
 	masq, openHostFirewall bool
 }
 
-func hostParts(n *node.Agent) []component.Part {
+func hostParts(n *node.Agent) []component.Component {
 	collector := &NATCollector{Kernel: n.Kernel}
 	n.Provide(collector)
 	n.AboutOthers = append(n.AboutOthers, CheckName) // any client can cause pressure
 	n.Local = append(n.Local, "border", "host")
-	return []component.Part{
+	return []component.Component{
 		NewSockops(SockopsConfig{
 			Node:       n.Node,
 			Enabled:    n.SockOps,
@@ -55,7 +55,7 @@ func hostParts(n *node.Agent) []component.Part {
 }
 
 // idleFeatures returns the part that reports features which are on, but do not act.
-func idleFeatures(n *node.Agent) component.Part {
+func idleFeatures(n *node.Agent) component.Component {
 	return NewIdleTimeouts(IdleTimeoutsConfig{
 		IPv4: n.EnableIPv4, IPv6: n.EnableIPv6, IPv4BigTCP: n.IPv4BigTCP, IPv6BigTCP: n.IPv6BigTCP, BBR: n.BBR,
 		Masquerade: n.Masquerades(), BPFMasquerade: n.Services != nil && n.Services.Masquerade,

@@ -27,7 +27,7 @@ type IdleTimeoutsConfig struct {
 }
 
 // NewIdleTimeouts returns the part; nil if no feature is on that may be idle.
-func NewIdleTimeouts(c IdleTimeoutsConfig) component.Part {
+func NewIdleTimeouts(c IdleTimeoutsConfig) component.Component {
 	bigTCP := c.IPv4BigTCP || c.IPv6BigTCP
 	return component.If(bigTCP || c.BBR || len(c.bySettings()) > 0, component.Status("features", c.check))
 }

@@ -79,7 +79,7 @@ type masq struct {
 var _ component.Checker = (*masq)(nil)
 
 // NewMasquerade returns the part that follows the file at path, and gives its ranges to the kernel.
-func NewMasquerade(path string, untranslated func(by string, ranges []netip.Prefix) error, logger *slog.Logger) component.Part {
+func NewMasquerade(path string, untranslated func(by string, ranges []netip.Prefix) error, logger *slog.Logger) component.Component {
 	return &masq{path: path, apply: func(r []netip.Prefix) error { return untranslated("ip-masq-agent", r) }, logger: logger}
 }
 

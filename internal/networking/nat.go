@@ -50,7 +50,7 @@ type NATCollector struct {
 
 var _ component.Checker = (*NATCollector)(nil)
 
-// Run implements [component.Part].
+// Run implements [component.Component].
 func (c *NATCollector) Run(ctx context.Context) error {
 	for range timing.Ticks(ctx, interval) {
 		c.scan(ctx, time.Now())

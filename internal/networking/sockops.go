@@ -45,7 +45,7 @@ type SockopsConfig struct {
 }
 
 // NewSockops returns the part.
-func NewSockops(c SockopsConfig) component.Part {
+func NewSockops(c SockopsConfig) component.Component {
 	return &sockOps{SockopsConfig: c, local: workload.NewLocal(c.Node)}
 }
 

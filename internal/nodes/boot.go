@@ -117,7 +117,7 @@ const (
 	Refuse     // the agent ends
 	Create
 	Continue
-	Doubt // open the log, but do not vote until the missing events have come, or an operator confirms
+	AwaitMissing // open the log, but do not vote until the missing events have come, or an operator confirms
 	Join
 	Rejoin // get a new certificate, and stay the same node
 	Enter  // the epoch of the orchestrator
@@ -288,7 +288,7 @@ func (e *BootEvidence) worker() BootDecision {
 
 func (e *BootEvidence) asItWas() BootDecision {
 	if e.Missing != "" {
-		return Doubt.because("the log is not the newest of this node: %s. The node waits for these events, or for `varve log confirm-backup`",
+		return AwaitMissing.because("the log is not the newest of this node: %s. The node waits for these events, or for `varve log confirm-backup`",
 			e.Missing)
 	}
 	if e.Revision < e.Enforced {

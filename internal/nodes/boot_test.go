@@ -88,7 +88,7 @@ func combine(e *BootEvidence, findings []finding, visit func(*BootEvidence)) {
 func broken(e *BootEvidence, d BootDecision) string {
 	is := func(steps ...BootStep) bool { return slices.Contains(steps, d.Step) }
 	alone := is(Recover)
-	votes := e.Voter && !e.Decided && is(Continue, Doubt, Fetch, EpochDue)
+	votes := e.Voter && !e.Decided && is(Continue, AwaitMissing, Fetch, EpochDue)
 	aloneUnasked := alone && !e.Confirmed && !e.Gone
 	leftBehind := (e.RemovedBy != "" || e.Overtaken) && !e.Gone
 	hasTwin := e.Known && e.Twin != "" && !e.Removed

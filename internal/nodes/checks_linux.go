@@ -13,8 +13,8 @@ import (
 )
 
 // logChecks returns the checks of the log of an agent or a recorder.
-func logChecks(n *node.Agent) []component.Part {
-	return []component.Part{
+func logChecks(n *node.Agent) []component.Component {
+	return []component.Component{
 		component.Status(member.CheckAppends, func(context.Context) (string, error) { return checkAppends(n) }),
 		component.If(n.Log.LostEntries() != nil, component.Status("raft", func(context.Context) (string, error) { return checkRaft(n) })),
 		component.Status("past", func(context.Context) (string, error) {

@@ -61,7 +61,7 @@ func (s *ClusterService) SpreadAddresses(
 	}
 	revision := changes.NewestOf(results)
 	out.Revision = uint64(revision)
-	if err := s.Writer.InForce(ctx, revision); err != nil {
+	if err := s.Writer.Enforced(ctx, revision); err != nil {
 		return nil, err
 	}
 	return connect.NewResponse(out), nil

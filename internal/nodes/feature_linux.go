@@ -26,18 +26,18 @@ type agent struct {
 	voter           bool
 }
 
-func hostParts(n *node.Agent) []component.Part {
+func hostParts(n *node.Agent) []component.Component {
 	guard := NewPortGuard(PortGuardConfig{
 		Kernel: n.Kernel, Now: time.Now, Node: n.Node, Port: n.Port, Number: n.ClusterPort, Credentials: n.Credentials,
 	})
 	n.Provide(guard)
 	n.Local = append(n.Local, CheckOwner)
-	return []component.Part{guard, NewClockWatcher(n.Logger), nodeMark(n)}
+	return []component.Component{guard, NewClockWatcher(n.Logger), nodeMark(n)}
 }
 
-func memberParts(n *node.Agent) []component.Part {
+func memberParts(n *node.Agent) []component.Component {
 	n.Use[*PortGuard]().SetMisses(func() bool { return lacksLeader(n) || missesNode(n) })
-	return append([]component.Part{
+	return append([]component.Component{
 		component.If(n.Worker && n.Orchestrator != nil, WorkerStatus(n.Node, n.VoterLabel(), n.Log.View)),
 		component.If(!n.Votes, component.Status("voters", func(context.Context) (string, error) { return CheckVoters(n.Source.Health()) })),
 	}, logChecks(n)...)
@@ -62,7 +62,7 @@ func missesNode(n *node.Agent) bool {
 }
 
 // nodeMark returns the part that notes on the root file system that the machine is a node.
-func nodeMark(n *node.Agent) component.Part {
+func nodeMark(n *node.Agent) component.Component {
 	stateDir, _ := filepath.Abs(n.StateDir) // without it, the mark only says less
 	mark := Mark{
 		Cluster: n.Cluster, Node: n.Node, ServerID: n.ID.ServerID,

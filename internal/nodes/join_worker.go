@@ -10,7 +10,7 @@ import (
 )
 
 // WorkerStatus returns the check of a node that never votes. It fails if the node has got a label that lets it vote.
-func WorkerStatus(node string, label orchestrator.VoterLabel, view func() fsm.View) component.Part {
+func WorkerStatus(node string, label orchestrator.VoterLabel, view func() fsm.View) component.Component {
 	const remedy = "drain it and run `kubectl varve node remove %s`, and it joins again by itself"
 	return component.Status("role", func(context.Context) (string, error) {
 		n, ok := view().Node(node)

@@ -65,7 +65,7 @@ func (k *MarkKeeper) Follow(_ context.Context, now component.Enforced) {
 	}
 }
 
-// Run implements [component.Part].
+// Run implements [component.Component].
 func (k *MarkKeeper) Run(ctx context.Context) error {
 	for timing.Tick(ctx, markInterval) {
 		k.write(k.failure() != nil)

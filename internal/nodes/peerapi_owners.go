@@ -59,7 +59,7 @@ func (s *PeerService) PlanSpread(
 
 // AnswerSpeaker answers [speakerlink.PathStale]. The caller has no certificate.
 func (s *PeerService) AnswerSpeaker(w http.ResponseWriter, r *http.Request) {
-	var q speakerlink.Question
+	var q speakerlink.Query
 	if err := json.NewDecoder(r.Body).Decode(&q); err != nil {
 		http.Error(w, err.Error(), http.StatusBadRequest)
 		return

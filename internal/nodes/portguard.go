@@ -96,7 +96,7 @@ func (g *PortGuard) Follow(_ context.Context, now component.Enforced) {
 	}
 }
 
-// Run implements [component.Part].
+// Run implements [component.Component].
 func (g *PortGuard) Run(ctx context.Context) error {
 	var examining sync.WaitGroup
 	defer examining.Wait()

@@ -20,7 +20,7 @@ const (
 )
 
 // NewClockWatcher returns the part.
-func NewClockWatcher(logger *slog.Logger) component.Part {
+func NewClockWatcher(logger *slog.Logger) component.Component {
 	return component.Task(func(ctx context.Context) { watchClock(ctx, clockOffset(), logger) })
 }
 

@@ -18,8 +18,8 @@ func (Feature) Agent() node.Hooks {
 		Check:    checkSettings,
 		Steps: node.Steps{
 			Fill:    a.fill,
-			Journal: func(n *node.Agent) []component.Part { return []component.Part{SettingsKeeper(n)} },
-			Member:  func(n *node.Agent) []component.Part { return []component.Part{a.followGroups(n)} },
+			Journal: func(n *node.Agent) []component.Component { return []component.Component{SettingsKeeper(n)} },
+			Member:  func(n *node.Agent) []component.Component { return []component.Component{a.followGroups(n)} },
 		},
 		Recorder: node.Steps{Fill: a.fill},
 	}
@@ -39,7 +39,7 @@ func SettingsKeeper(n *node.Agent) *PolicySettingsKeeper {
 }
 
 // followGroups returns the part that updates the log's groups of machines while this node is the leader.
-func (a *agent) followGroups(n *node.Agent) component.Part {
+func (a *agent) followGroups(n *node.Agent) component.Component {
 	aws := &AWS{Every: a.groupsInterval}
 	check := func(context.Context) (string, error) {
 		text, err := checkGroups(n.Log.View())

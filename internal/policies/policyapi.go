@@ -115,7 +115,7 @@ func (s *PolicyService) Apply(
 		}
 		revision = max(revision, changes.NewestOf(results))
 	}
-	if err := s.Writer.InForce(ctx, revision); err != nil {
+	if err := s.Writer.Enforced(ctx, revision); err != nil {
 		return nil, err
 	}
 	if req.Msg.Wait {

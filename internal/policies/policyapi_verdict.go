@@ -53,8 +53,8 @@ func (s *PolicyService) Verdict(
 		Allowed:     a.Allowed(),
 		Audited:     a.Audited(),
 		Revision:    uint64(a.Revision),
-		From:        convert.VerdictParty(c.View, choice.From.String(), a.From),
-		To:          convert.VerdictParty(c.View, to, a.To),
+		From:        convert.VerdictPeer(c.View, choice.From.String(), a.From),
+		To:          convert.VerdictPeer(c.View, to, a.To),
 		Port:        audit.Port{Protocol: a.Protocol, Number: a.Port}.String(),
 		Egress:      convert.DirectionVerdict(a.Egress),
 		Ingress:     convert.DirectionVerdict(a.Ingress),
@@ -64,7 +64,7 @@ func (s *PolicyService) Verdict(
 		Reason:      string(a.Result),
 		Explanation: a.Text,
 		Caveat:      finding.Text(slices.Concat(qualified.Findings, choice.Notes, a.Assumptions)...),
-		Doubts:      qualified.Doubts,
+		Doubts:      qualified.Gaps,
 	}), nil
 }
 
@@ -101,7 +101,7 @@ func (s *PolicyService) reach(
 	onlyToMayBeUnknown := q.To.IsService() && q.From.Name == "" && !q.From.IsService()
 	switch {
 	case errors.Is(err, verdict.ErrParty) && onlyToMayBeUnknown:
-		return nil, apierr.NotFound("%v%s", err, apierr.PartyHint(c.View, nil, ends.To))
+		return nil, apierr.NotFound("%v%s", err, apierr.PeerHint(c.View, nil, ends.To))
 	case errors.Is(err, verdict.ErrFamily), errors.Is(err, verdict.ErrParty):
 		return nil, apierr.Invalid("%v", err)
 	case err != nil:
@@ -122,11 +122,11 @@ func (s *PolicyService) verdictQuestion(
 ) (q verdict.Question, err error) {
 	q.From, err = ends.From.Find(c.View)
 	if err != nil {
-		return q, apierr.NotFound("from: %v%s", err, apierr.PartyHint(c.View, nil, ends.From))
+		return q, apierr.NotFound("from: %v%s", err, apierr.PeerHint(c.View, nil, ends.From))
 	}
 	q.To, err = ends.To.Find(c.View)
 	if err != nil {
-		return q, apierr.NotFound("to: %v%s", err, apierr.PartyHint(c.View, nil, ends.To))
+		return q, apierr.NotFound("to: %v%s", err, apierr.PeerHint(c.View, nil, ends.To))
 	}
 	q.Protocol, q.Port, err = verdict.ParsePort(req.Port)
 	if err != nil {

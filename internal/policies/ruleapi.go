@@ -213,7 +213,7 @@ func (s *RuleService) doubts(
 	}
 	all := append(unseen.OfCoverage(out.Coverage), s.States.Stale())
 	if has(Idle) {
-		all = append(all, s.Source.Doubt(&varvev1.FlowPeriod{FromUnixNs: out.Coverage.FromUnixNs}, out.Coverage))
+		all = append(all, s.Source.CoverageGap(&varvev1.FlowPeriod{FromUnixNs: out.Coverage.FromUnixNs}, out.Coverage))
 	}
 	if uses.GetUnjudged() > 0 && has(Idle) {
 		all = append(all, &finding.Finding{Kind: finding.FlowsUnjudged, Count: uses.Unjudged})

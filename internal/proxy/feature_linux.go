@@ -31,7 +31,7 @@ type agent struct {
 }
 
 // hostParts returns the part that gives the proxy the secrets of HTTP rules.
-func (a *agent) hostParts(n *node.Agent) []component.Part {
+func (a *agent) hostParts(n *node.Agent) []component.Component {
 	source := SecretFiles(cmp.Or(a.secretsDir, DefaultDir))
 	if n.Orchestrator != nil && a.secretsDir == "" {
 		source = SecretSource{Read: n.Orchestrator.PolicySecret, Every: node.SecretInterval}
@@ -39,7 +39,7 @@ func (a *agent) hostParts(n *node.Agent) []component.Part {
 	keeper := &SecretKeeper{Source: source, Path: link.SecretsPath(n.DNSSocket)}
 	n.AddStatusLine("secrets", keeper.Check)
 	n.Local = append(n.Local, "dns")
-	return []component.Part{keeper}
+	return []component.Component{keeper}
 }
 
 func (a *agent) addSettings(l *setting.List, c *node.Config) {

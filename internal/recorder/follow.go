@@ -70,7 +70,7 @@ func (f *Follower) Load(ctx context.Context) error {
 	return nil
 }
 
-// Run implements [component.Part]. It fails if the kubeconfig leads to another cluster than before.
+// Run implements [component.Component]. It fails if the kubeconfig leads to another cluster than before.
 func (f *Follower) Run(ctx context.Context) error {
 	if err := f.identify(ctx); err != nil || ctx.Err() != nil {
 		return err

@@ -63,8 +63,8 @@ func (s *SeenSource) hasKernelOf(node string) bool {
 	return node == s.Node && !s.Archive && s.Node != recorded.Node
 }
 
-// Doubt returns a doubt if a connection may have begun before a period, and the server has no conntrack to find it. Else nil.
-func (s *SeenSource) Doubt(period *varvev1.FlowPeriod, c *varvev1.Coverage) *finding.Finding {
+// CoverageGap returns a doubt if a connection may have begun before a period, and the server has no conntrack to find it. Else nil.
+func (s *SeenSource) CoverageGap(period *varvev1.FlowPeriod, c *varvev1.Coverage) *finding.Finding {
 	if !s.Archive || period.GetToUnixNs() != 0 {
 		return nil
 	}

@@ -13,7 +13,7 @@ import (
 
 // addDoubts says what a replay could not see.
 func (s *WhatIfService) addDoubts(ctx context.Context, out *varvev1.AuditReplayResponse, c *change, period *varvev1.FlowPeriod) {
-	all := slices.Concat(finding.Of(s.States.Stale(), s.Source.Doubt(period, out.Coverage)), unseen.OfReplay(out))
+	all := slices.Concat(finding.Of(s.States.Stale(), s.Source.CoverageGap(period, out.Coverage)), unseen.OfReplay(out))
 	all = append(all, states.GapsNear(ctx, s.Records.Past, s.Log.View(), c.touches)...)
 	if out.Events == 0 && s.Node == recorded.Node { // an agent knows that there was no traffic
 		all = append(all, s.noFlows())

@@ -67,7 +67,7 @@ func (s *WhatIfService) suggest(
 		return nil, connect.NewError(connect.CodeInternal, err)
 	}
 	out.Coverage = covered
-	doubts := append(unseen.OfCoverage(covered), s.Source.Doubt(period, covered))
+	doubts := append(unseen.OfCoverage(covered), s.Source.CoverageGap(period, covered))
 	if out.Manifest == "" && len(finding.Doubts(doubts...)) == 0 {
 		doubts = append(doubts, s.noFlows())
 	}

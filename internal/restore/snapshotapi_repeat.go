@@ -66,5 +66,5 @@ func (s *SnapshotService) repeated(ctx context.Context, a attempt) (*connect.Res
 		action := map[bool]string{false: "set", true: "deleted"}[c.Deleted]
 		resp.Streams = append(resp.Streams, &varvev1.RestoredStream{Action: action, Stream: c.Stream, Revision: m.Revision})
 	}
-	return connect.NewResponse(resp), s.Writer.InForce(ctx, first)
+	return connect.NewResponse(resp), s.Writer.Enforced(ctx, first)
 }

@@ -211,7 +211,7 @@ func (s *SnapshotService) carryOut(ctx context.Context, r restoration) (*connect
 	for _, changed := range resp.Streams {
 		changed.Revision = resp.Revision
 	}
-	if err := s.Writer.InForce(ctx, revision); err != nil {
+	if err := s.Writer.Enforced(ctx, revision); err != nil {
 		return nil, err
 	}
 	return connect.NewResponse(resp), nil

@@ -45,10 +45,10 @@ func TestAllQuestionsHaveTheSameDoubt(t *testing.T) {
 	k := openKit(t, openEntry("10.1.0.2", "10.1.0.3:80", 256))
 	wantDoubt(t, k.doubtsAbout(t, ""), "")
 	states := k.server.wired().api.States
-	states.NotInForce = func(*verdict.Answer, int64) string { return "It kept older tables." }
+	states.NotEnforced = func(*verdict.Answer, int64) string { return "It kept older tables." }
 	wantDoubt(t, k.doubtsAbout(t, ""), "It kept older tables.")
 
-	states.NotInForce, states.Current = nil, func() error { return errors.New("no leader") }
+	states.NotEnforced, states.Current = nil, func() error { return errors.New("no leader") }
 	wantDoubt(t, k.doubtsAbout(t, "4"), "") // the past is certain
 	all := k.doubtsAbout(t, "")
 	files := []*varvev1.ManifestFile{{Name: "db", Text: ingressOfDB("fromEntities: [all]")}}

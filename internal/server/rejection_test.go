@@ -15,7 +15,7 @@ import (
 // The remedy follows from the rejection's code, not from a word in its reason.
 func TestOnlyAnOverlapOfClustersHasItsRemedy(t *testing.T) {
 	t.Parallel()
-	k := newKit(t, func(c *Config) { c.Authority = newAuthority(t) })
+	k := newKit(t, func(c *Config) { c.CA = newAuthority(t) })
 	admin := access.WithPeer(t.Context(), &access.Peer{Actor: Actor{Role: eventpb.Role_ROLE_ADMIN, Name: "test"}})
 	connectTo := func(name, authority, cidr string) error {
 		other := &varvev1.ClusterDescription{

@@ -32,7 +32,7 @@ type remoteKit struct {
 func newRemoteKit(t *testing.T, authority *trust.Authority, change ...func(*Config)) *remoteKit {
 	t.Helper()
 	k := &remoteKit{authority: authority}
-	k.kit = newKit(t, append([]func(*Config){func(c *Config) { c.Authority = authority }}, change...)...)
+	k.kit = newKit(t, append([]func(*Config){func(c *Config) { c.CA = authority }}, change...)...)
 	credentials, err := trust.Parse(k.bundle(t, "server-1", "127.0.0.1"))
 	if err != nil {
 		t.Fatal(err)
@@ -264,7 +264,7 @@ func TestWorkerSendsPeopleToVoters(t *testing.T) {
 	authority := newAuthority(t)
 	voter := newRemoteKit(t, authority)
 	worker := newRemoteKit(t, authority, func(c *Config) {
-		c.Worker, c.Authority = true, nil
+		c.Worker, c.CA = true, nil
 		c.Voters = func() []string { return []string{"127.0.0.1:1", voter.address} } // the first address does not answer
 	})
 	id, bundle := voter.person(t, "anna", eventpb.Role_ROLE_ADMIN)

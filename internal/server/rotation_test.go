@@ -40,12 +40,12 @@ func newRotationKit(t *testing.T, change ...func(*Config)) *remoteKit {
 		credentials, opened := trust.Open(filepath.Join(dir, member.CredentialsFile))
 		vocabularies, stored := member.OpenVocabularies(dir, self, "test", new(raftlog.Latest))
 		var loaded, copied error
-		c.Authority, loaded = trust.Load(filepath.Join(dir, member.AuthorityFile))
+		c.CA, loaded = trust.Load(filepath.Join(dir, member.AuthorityFile))
 		k.authority, copied = trust.Load(filepath.Join(dir, member.AuthorityFile))
 		if err := errors.Join(made, opened, stored, loaded, copied); err != nil {
 			t.Fatal(err)
 		}
-		gate := &member.Admitter{Log: l, Authority: c.Authority, Cluster: testCluster, Node: testNode, Logger: logger}
+		gate := &member.Admitter{Log: l, Authority: c.CA, Cluster: testCluster, Node: testNode, Logger: logger}
 		coordinator := &member.Coordinator{Log: l, Self: self, Clock: new(member.Clock), Vocabularies: vocabularies, Logger: logger}
 		rotator = &member.Rotator{Admitter: gate, Credentials: credentials, Coordinator: coordinator, StateDir: dir, Logger: logger}
 		c.Members = &Membership{
@@ -277,7 +277,7 @@ func TestNoCredentialOfTheOldCACountsAsNew(t *testing.T) {
 				overtaken := overtakenLog{l, func() *eventpb.Event {
 					return &eventpb.Event{
 						Actor: &eventpb.Actor{Role: eventpb.Role_ROLE_ADMIN, Name: "test"}, Origin: &eventpb.Origin{Cluster: testCluster, Node: testNode},
-						Payload: &eventpb.Event_CaRotated{CaRotated: &eventpb.CaRotated{OldCertificate: c.Authority.Certificate(), NewCertificate: next}},
+						Payload: &eventpb.Event_CaRotated{CaRotated: &eventpb.CaRotated{OldCertificate: c.CA.Certificate(), NewCertificate: next}},
 					}
 				}}
 				c.Log, c.Members.Admitter.Log = overtaken, overtaken
@@ -318,7 +318,7 @@ func TestRetiringWaitsForNodesThatRun(t *testing.T) {
 // A step of a rotation may come between the signing of a certificate and the answer.
 func TestACertificateComesWithItsOwnCAs(t *testing.T) {
 	var authority *trust.Authority
-	k := newRotationKit(t, func(c *Config) { authority = c.Authority })
+	k := newRotationKit(t, func(c *Config) { authority = c.CA })
 	node := k.node(t, k.bundle(t, "w1", "127.0.0.1"))
 	first, second := k.authority, newAuthority(t)
 	ctx, stop := context.WithCancel(t.Context())

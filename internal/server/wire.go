@@ -33,18 +33,18 @@ func newAPI(c Config, handlerFor func(*access.Peer) http.Handler) *feature.API {
 	}
 	a.Provide(c.Endpoints, c.Monitor, c.Flows, c.ArchivedFlows, c.Workloads, c.Names)
 	a.States = &states.Reader{
-		Node:       c.Node,
-		Archive:    c.Archive,
-		Log:        c.Log,
-		Past:       c.Past,
-		Projector:  c.Projector,
-		NotInForce: c.NotInForce,
-		LockedDown: c.LockedDown,
-		OtherNodes: c.OtherNodes,
+		Node:        c.Node,
+		Archive:     c.Archive,
+		Log:         c.Log,
+		Past:        c.Past,
+		Projector:   c.Projector,
+		NotEnforced: c.NotEnforced,
+		LockedDown:  c.LockedDown,
+		OtherNodes:  c.OtherNodes,
 	}
 	a.Writer = &changes.Writer{Cluster: c.Cluster, Node: c.Node, Log: c.Log, Past: c.Past, Projector: c.Projector}
 	a.Guard = &middleware.Linearizer{Node: c.Node, Log: c.Log, Members: c.Members}
-	a.Issuer = &membership.CredentialIssuer{Log: c.Log, Authority: c.Authority, Members: c.Members, Access: a.Access, Writer: a.Writer}
+	a.Issuer = &membership.CredentialIssuer{Log: c.Log, CA: c.CA, Members: c.Members, Access: a.Access, Writer: a.Writer}
 	a.Files = &serving.Writer{
 		Node:    c.Node,
 		Version: c.Info.Version,

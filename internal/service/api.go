@@ -68,7 +68,7 @@ func (s *APIService) Apply(
 	}
 	if len(events) == 0 {
 		p.Describe(view)
-		return connect.NewResponse(p.Response), s.Writer.InForce(ctx, view.Revision())
+		return connect.NewResponse(p.Response), s.Writer.Enforced(ctx, view.Revision())
 	}
 	if len(events) > changes.MaxGroupEvents { // the log would reject only the last groups
 		if err := checkEdge(view, manifests.Edge); err != nil {
@@ -84,7 +84,7 @@ func (s *APIService) Apply(
 			a.Revision = uint64(r.Revision)
 		}
 	}
-	if err := s.Writer.InForce(ctx, changes.NewestOf(results)); err != nil {
+	if err := s.Writer.Enforced(ctx, changes.NewestOf(results)); err != nil {
 		return nil, err
 	}
 	view, err = s.Writer.ViewAfter(ctx, results[len(results)-1])

@@ -86,7 +86,7 @@ func NewFallback(c FallbackConfig) *Fallback {
 // Needed reports whether the log does not follow the orchestrator now. It is false for nil.
 func (f *Fallback) Needed() bool { return f != nil && f.reason() != nil }
 
-// Run implements [component.Part].
+// Run implements [component.Component].
 func (f *Fallback) Run(ctx context.Context) error {
 	var running sync.WaitGroup
 	defer running.Wait()

@@ -33,7 +33,7 @@ type agent struct {
 	healthAddress string
 }
 
-func (a *agent) hostParts(n *node.Agent) []component.Part {
+func (a *agent) hostParts(n *node.Agent) []component.Component {
 	balancer := NewBalancer(BalancerConfig{
 		Node:   n.Node,
 		Spec:   n.Services,
@@ -46,7 +46,7 @@ func (a *agent) hostParts(n *node.Agent) []component.Part {
 	})
 	ports := &HealthPorts{Node: n.Node, Log: n.State, Logger: n.Logger, Healthy: func() bool { return n.Loop.Current() != nil }}
 	n.Provide(balancer, ports)
-	return []component.Part{
+	return []component.Component{
 		balancer,
 		NewHostPorts(HostPortsConfig{
 			Services:   n.Services != nil,
@@ -62,7 +62,7 @@ func (a *agent) hostParts(n *node.Agent) []component.Part {
 }
 
 // proxyHealth returns the server that has kube-proxy's health port, if this node replaces kube-proxy.
-func (a *agent) proxyHealth(n *node.Agent, healthy func() bool) component.Part {
+func (a *agent) proxyHealth(n *node.Agent, healthy func() bool) component.Component {
 	s := &ProxyHealthServer{Address: a.healthAddress, Logger: n.Logger, Healthy: healthy}
 	if s.Address == "" && n.Orchestrator != nil {
 		s.Address = DefaultAddress
@@ -74,7 +74,7 @@ func (a *agent) proxyHealth(n *node.Agent, healthy func() bool) component.Part {
 }
 
 // backendChecks returns the health checks of backends on this node. The leader also checks those of silent nodes.
-func backendChecks(n *node.Agent) []component.Part {
+func backendChecks(n *node.Agent) []component.Component {
 	checker := &HealthChecker{Node: n.Node, Log: n.Log, Logger: n.Logger, Append: func(ctx context.Context, event *eventpb.Event) error {
 		_, err := n.Facts.Append(ctx, "health-check", event)
 		return err
@@ -83,5 +83,5 @@ func backendChecks(n *node.Agent) []component.Part {
 	if n.Votes {
 		checker.Missing = func() (nodes, clusters []string) { return n.Members.Coordinator.Missing(), n.Members.Mesh.Missing() }
 	}
-	return []component.Part{component.Task(checker.Run)}
+	return []component.Component{component.Task(checker.Run)}
 }

@@ -31,7 +31,7 @@ type HostPortsConfig struct {
 }
 
 // NewHostPorts returns the part.
-func NewHostPorts(c HostPortsConfig) component.Part {
+func NewHostPorts(c HostPortsConfig) component.Component {
 	return component.Status("host-ports", (&checker{HostPortsConfig: c}).check)
 }
 

@@ -16,7 +16,7 @@ import (
 // This file reports on the pools of addresses for services. The state gives out the addresses (ADR 86).
 
 // PoolStatus returns the part with the line "pools". It never fails: a wrong Service says nothing about a node's health.
-func PoolStatus(view func() fsm.View) component.Part {
+func PoolStatus(view func() fsm.View) component.Component {
 	var s survey
 	return component.Status("pools", func(context.Context) (string, error) { return s.describe(view()), nil })
 }

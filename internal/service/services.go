@@ -138,7 +138,7 @@ func (s *Balancer) Start(context.Context) (err error) {
 	return err
 }
 
-// Run implements [component.Part].
+// Run implements [component.Component].
 func (s *Balancer) Run(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { return hostnet.Watch(ctx, datapath.HostPrefix, s.changed) })

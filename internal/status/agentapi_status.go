@@ -79,7 +79,7 @@ type AgentService struct {
 func (s *AgentService) Status(
 	ctx context.Context, req *connect.Request[varvev1.StatusRequest],
 ) (*connect.Response[varvev1.StatusResponse], error) {
-	s.States.AwaitInForce(ctx)
+	s.States.AwaitEnforced(ctx)
 	view, tables := s.Projector.InForce()
 	resp := s.status(view, tables)
 	if req.Msg.Verify {

@@ -15,7 +15,7 @@ func (Feature) Routes(a *feature.API) {
 	s := &AgentService{
 		Node:       a.Node,
 		Info:       a.Info,
-		Votes:      a.Authority != nil,
+		Votes:      a.CA != nil,
 		Log:        a.Log,
 		Projector:  a.Projector,
 		Kernel:     a.Kernel,

@@ -31,7 +31,7 @@ type agent struct {
 }
 
 // proxyProbes returns the probes of the proxies for DNS and HTTP, if the node has them.
-func proxyProbes(n *node.Agent) []component.Part {
+func proxyProbes(n *node.Agent) []component.Component {
 	proxy := n.Use[*proxy.Client]()
 	if proxy == nil {
 		return nil
@@ -44,7 +44,7 @@ func proxyProbes(n *node.Agent) []component.Part {
 		Logger:  n.Logger,
 	}
 	n.Local = append(n.Local, "proxies")
-	return []component.Part{component.Task(p.Run, component.Check{Name: "proxies", Run: p.Check})}
+	return []component.Component{component.Task(p.Run, component.Check{Name: "proxies", Run: p.Check})}
 }
 
 func (a *agent) probeNodes(_ context.Context, n *node.Agent) error {
@@ -54,7 +54,7 @@ func (a *agent) probeNodes(_ context.Context, n *node.Agent) error {
 		View: n.Log.View, MTU: n.Use[*endpoint.MTU]().Get, Blocked: n.Kernel.Blocked(), Logger: n.Logger,
 		Observe: func(kind string, latency time.Duration) { a.latencyOf(kind).Observe(latency.Seconds()) },
 	})
-	n.Parts.Add(prober)
+	n.Components.Add(prober)
 	n.Provide(prober)
 	n.API.Reach, n.API.Probe = prober.Report, prober.ProbeNow
 	n.AboutOthers = append(n.AboutOthers, CheckName)

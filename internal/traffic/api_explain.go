@@ -143,7 +143,7 @@ func (s *Service) explainAt(ctx context.Context, f *flows.Flow, span *audit.Outa
 	if f.Spread.Varies != 0 {
 		return s.explainExample(ctx, f, span)
 	}
-	q := audit.QuestionOf(f)
+	q := audit.QueryOf(f)
 	out := &varvev1.ExplainTrafficResponse{From: q.From, To: q.To, SeenUnixNs: f.LastNS, Node: s.Node}
 	if f.Verdict == flows.Dropped {
 		out.Refusal = audit.RefusalProto(&f.Request)
@@ -170,8 +170,8 @@ func (s *Service) explainAt(ctx context.Context, f *flows.Flow, span *audit.Outa
 		return out, ctx.Err()
 	}
 	out.Why = audit.WhyProto(view, why)
-	if q := s.States.Qualify(ctx, view, why.Answer, f.LastNS, false); len(q.Doubts) > 0 { // the outcome stays, since the flow shows it
-		out.Why.Findings, out.Why.Doubts = append(q.Findings, out.Why.Findings...), q.Doubts
+	if q := s.States.Qualify(ctx, view, why.Answer, f.LastNS, false); len(q.Gaps) > 0 { // the outcome stays, since the flow shows it
+		out.Why.Findings, out.Why.Doubts = append(q.Findings, out.Why.Findings...), q.Gaps
 		audit.CompleteAnswer(out.Why)
 	}
 	out.Policies = sourceProtos(convert.DecidingSources(view, why.Answer))

@@ -71,7 +71,7 @@ func (a *agent) serve(ctx context.Context, n *node.Agent) error {
 	if err != nil {
 		return err
 	}
-	n.Parts.Add(p)
+	n.Components.Add(p)
 	n.API.Page = p.Link
 	n.CredentialFiles = append(n.CredentialFiles, p.CredentialsErr)
 	return nil

@@ -55,7 +55,7 @@ func OpenWeb(ctx context.Context, c WebConfig) (*WebServer, error) {
 	return s, nil
 }
 
-// Run implements [component.Part].
+// Run implements [component.Component].
 func (s *WebServer) Run(ctx context.Context) error {
 	return serving.ServeHTTP(ctx, &http.Server{
 		Handler:           s.page.Handler(),

@@ -25,12 +25,12 @@ func (Feature) Agent() node.Hooks {
 		Scrape:   scrape,
 		Steps: node.Steps{
 			Fill:    a.fill,
-			Journal: func(n *node.Agent) []component.Part { return []component.Part{correctionsSwitch(n)} },
-			Member:  func(n *node.Agent) []component.Part { return []component.Part{a.followUpgrade(n)} },
+			Journal: func(n *node.Agent) []component.Component { return []component.Component{correctionsSwitch(n)} },
+			Member:  func(n *node.Agent) []component.Component { return []component.Component{a.followUpgrade(n)} },
 		},
 		Recorder: node.Steps{
-			Member: func(n *node.Agent) []component.Part {
-				return []component.Part{a.followUpgrade(n), correctionsSwitch(n)}
+			Member: func(n *node.Agent) []component.Component {
+				return []component.Component{a.followUpgrade(n), correctionsSwitch(n)}
 			},
 		},
 	}
@@ -83,7 +83,7 @@ func correctionsSwitch(n *node.Agent) *CorrectionSwitch {
 
 // followUpgrade returns the part that finishes an upgrade, and lets the API ask for it. Its check never fails, so that
 // a rollout continues.
-func (a *agent) followUpgrade(n *node.Agent) component.Part {
+func (a *agent) followUpgrade(n *node.Agent) component.Component {
 	n.UpgradeWait = Wait(a.finishAfter, a.finish, n.Version)
 	finisher := &Finisher{
 		Author:   n.Author(),

@@ -37,7 +37,7 @@ exit code is 1 if nothing changed, and 4 if the last outcome is in doubt.`,
 			if err != nil {
 				return err
 			}
-			answer := conclude.Answer{No: len(resp.Msg.Flips) == 0, Doubts: resp.Msg.Doubts}
+			answer := conclude.Answer{No: len(resp.Msg.Flips) == 0, Gaps: resp.Msg.Doubts}
 			return answer.Print(out, resp.Msg, func() { showBisect(out, resp.Msg) })
 		}),
 	}

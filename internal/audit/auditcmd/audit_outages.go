@@ -57,7 +57,7 @@ something breaks. What was broken before --since does not count then.`,
 			if err != nil {
 				return err
 			}
-			return conclude.Answer{Final: len(r.Outages) > 0, Doubts: r.Doubts}.Print(out, r, func() { showOutages(out, r) })
+			return conclude.Answer{Final: len(r.Outages) > 0, Gaps: r.Doubts}.Print(out, r, func() { showOutages(out, r) })
 		}),
 	}
 	flags := cmd.Flags()

@@ -97,11 +97,11 @@ cluster has followed.`,
 }
 
 func conclusionOf(w *varvev1.WhyResponse) conclude.Answer {
-	answer := conclude.Answer{No: w.Outcome != "allowed", Doubts: w.Doubts}
+	answer := conclude.Answer{No: w.Outcome != "allowed", Gaps: w.Doubts}
 	for _, o := range w.Others {
 		other := conclusionOf(o.Why)
-		answer.Doubts = slices.Concat(answer.Doubts, other.Doubts)
-		denies := other.No && len(other.Doubts) == 0
+		answer.Gaps = slices.Concat(answer.Gaps, other.Gaps)
+		denies := other.No && len(other.Gaps) == 0
 		answer.Final = answer.Final || !o.Proven || denies
 	}
 	return answer

@@ -88,7 +88,7 @@ func (p *process) followVoters(ctx context.Context) {
 		b := p.speaker.past.Beat
 		due := len(b.Voters) > 0 && (b.Behind || time.Since(p.beatAt) > agentSilence)
 		p.unsaved = p.unsaved || (due && len(voters) == 0) // for the revision
-		q := speakerlink.Question{Node: b.Node, Pass: b.Pass, Revision: b.Revision, NoSession: due && !p.hasSession(ctx)}
+		q := speakerlink.Query{Node: b.Node, Pass: b.Pass, Revision: b.Revision, NoSession: due && !p.hasSession(ctx)}
 		p.mu.Unlock()
 		if !due {
 			hangUp()
@@ -122,7 +122,7 @@ func (p *process) hasSession(ctx context.Context) (has bool) {
 	return has
 }
 
-func (p *process) ask(ctx context.Context, h *http.Client, q speakerlink.Question) error {
+func (p *process) ask(ctx context.Context, h *http.Client, q speakerlink.Query) error {
 	limited, cancel := context.WithTimeout(ctx, askLimit)
 	defer cancel()
 	found, err := speakerlink.Ask(limited, h, q)

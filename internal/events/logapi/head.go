@@ -17,7 +17,7 @@ func (s *Service) Head(ctx context.Context, _ *connect.Request[varvev1.HeadReque
 	if s.Signer == nil {
 		return nil, connect.NewError(connect.CodeFailedPrecondition, errNoSigner)
 	}
-	s.States.AwaitInForce(ctx)
+	s.States.AwaitEnforced(ctx)
 	h, err := s.Signer.Head(ctx)
 	if err != nil {
 		return nil, connect.NewError(connect.CodeUnavailable, err)

@@ -55,7 +55,7 @@ func exportTables(ctx context.Context, c *api.Client, out *output.Printer, req *
 	for _, line := range render.CoverageLines(out, end.Coverage) {
 		fmt.Fprintln(out.Stdout, strings.Replace(line, "-o json lists", "the table coverage lists", 1))
 	}
-	answer := conclude.Answer{Doubts: unseen.OfCoverage(end.Coverage)}
+	answer := conclude.Answer{Gaps: unseen.OfCoverage(end.Coverage)}
 	answer.Write(out.Stdout)
 	return answer.Exit()
 }

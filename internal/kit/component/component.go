@@ -17,10 +17,10 @@ var ErrConfig = errors.New("configuration")
 // Retry is the pause before a part tries again what has failed.
 const Retry = time.Second
 
-// Part is one feature of a node. It may also have the abilities [Starter], [Preparer], [Follower], [Cleaner],
+// Component is one feature of a node. It may also have the abilities [Starter], [Preparer], [Follower], [Cleaner],
 // [Repairer], [Checker], [Finisher] and [io.Closer]. A [Set] calls each ability of all parts in the order in which they were added, and
 // Close in the reverse order. Close must work even if Start has failed or was never called.
-type Part interface {
+type Component interface {
 	// Run is called once, when the node enforces policy, and must return when ctx ends. It may return nil earlier.
 	// An error ends the agent.
 	Run(ctx context.Context) error
@@ -94,10 +94,10 @@ type Func func(context.Context) error
 func (f Func) Run(ctx context.Context) error { return f(ctx) }
 
 // Task returns a part that never ends the agent, and has some checks.
-func Task(run func(context.Context), checks ...Check) Part { return task{run, checks} }
+func Task(run func(context.Context), checks ...Check) Component { return task{run, checks} }
 
 // Status returns a part that has only a check.
-func Status(name string, check func(context.Context) (string, error)) Part {
+func Status(name string, check func(context.Context) (string, error)) Component {
 	return Task(func(context.Context) {}, Check{name, check})
 }
 
@@ -110,7 +110,7 @@ func (t task) Run(ctx context.Context) error { t.run(ctx); return nil }
 func (t task) Checks() []Check               { return t.checks }
 
 // If returns p if on is true, and else nil, which a [Set] ignores.
-func If(on bool, p Part) Part {
+func If(on bool, p Component) Component {
 	if !on {
 		return nil
 	}

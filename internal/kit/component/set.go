@@ -16,13 +16,13 @@ import (
 // Set has the parts of an agent. The zero value is empty. Nothing may be added once Run was called; from then on it is
 // safe for concurrent use.
 type Set struct {
-	parts   []Part
+	parts   []Component
 	started int // so many of parts
 	closers []func() error
 }
 
 // Add adds parts, except nil ones.
-func (s *Set) Add(parts ...Part) {
+func (s *Set) Add(parts ...Component) {
 	for _, p := range parts {
 		if p == nil {
 			continue
@@ -41,7 +41,7 @@ func (s *Set) Go(run func(context.Context)) { s.Add(Task(run)) }
 func (s *Set) OnClose(f func() error) { s.closers = append(s.closers, f) }
 
 // with yields the parts that have the ability A.
-func with[A any](parts []Part) iter.Seq[A] {
+func with[A any](parts []Component) iter.Seq[A] {
 	return func(yield func(A) bool) {
 		for _, p := range parts {
 			if able, ok := p.(A); ok && !yield(able) {
@@ -52,7 +52,7 @@ func with[A any](parts []Part) iter.Seq[A] {
 }
 
 // Start adds parts, and starts all that were not started yet. It stops at the first error.
-func (s *Set) Start(ctx context.Context, parts ...Part) error {
+func (s *Set) Start(ctx context.Context, parts ...Component) error {
 	s.Add(parts...)
 	added := s.parts[s.started:]
 	s.started = len(s.parts)

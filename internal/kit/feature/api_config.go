@@ -39,14 +39,14 @@ type APIConfig struct {
 	Signer    Signer // nil: the server signs nothing
 	// Fit refuses changes that do not fit into the maps; nil: the node has no maps.
 	Fit *fit.Checker
-	// InForce returns the digests of the tables that this node had in force; nil if it records none.
-	InForce func() ([]digestlog.Record, error)
-	// NotInForce says how this node's kernel differed from an answer at a time, or returns "". It may be nil.
-	NotInForce func(answer *verdict.Answer, askedNS int64) string
+	// Enforced returns the digests of the tables that this node had in force; nil if it records none.
+	Enforced func() ([]digestlog.Record, error)
+	// NotEnforced says how this node's kernel differed from an answer at a time, or returns "". It may be nil.
+	NotEnforced func(answer *verdict.Answer, askedNS int64) string
 	// LockedDown reports whether this node had locked down a direction of an endpoint, at a revision and a time. It may be nil.
 	LockedDown func(e *fsm.Endpoint, direction policy.Direction, revision log.Revision, askedNS int64) bool
-	// Authority issues certificates. It is nil if this node does not vote.
-	Authority *trust.Authority
+	// CA issues certificates. It is nil if this node does not vote.
+	CA *trust.Authority
 	// Voters returns the addresses of the voters; nil if nobody can make calls over TCP.
 	Voters func() []string
 	// Worker says that this node never votes, and may append only facts about itself. Users' changes must go to a voter.

@@ -39,7 +39,7 @@ type Agent struct {
 	Listen net.ListenConfig // for all addresses in the settings
 	// FixedRanges are the pod CIDRs of the settings, not those of the orchestrator.
 	FixedRanges []netip.Prefix
-	Parts       *component.Set
+	Components  *component.Set
 	Log         *raftlog.Log
 	Source      *stream.Source // where the log comes from; nil if the node votes
 	Past        *past.Past

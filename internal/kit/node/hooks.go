@@ -42,13 +42,13 @@ type Steps struct {
 	// Fill derives settings from the flags. Its error names the flag.
 	Fill func(*Config, *pflag.FlagSet) error
 	// Journal returns parts that start as soon as the node can append.
-	Journal func(*Agent) []component.Part
+	Journal func(*Agent) []component.Component
 	// Host returns parts that start before the first round, and follow each round in the order of the list.
-	Host func(*Agent) []component.Part
+	Host func(*Agent) []component.Component
 	// Observe adds parts that watch the node or copy its records. Policy is in force by then.
 	Observe func(context.Context, *Agent) error
 	// Member returns parts that depend on the node's role in its cluster.
-	Member func(*Agent) []component.Part
+	Member func(*Agent) []component.Component
 	// Serve adds listeners, and lines of `varve status`.
 	Serve func(context.Context, *Agent) error
 }

@@ -145,6 +145,6 @@ type FollowConfig struct {
 	Fits func(fsm.View, []*policy.Policy) error
 	// PodRanges says that endpoints get their addresses from the ranges of their machine.
 	PodRanges bool
-	// InForce waits until a revision is in force on a node.
-	InForce func(context.Context, *fsm.Node, log.Revision) error
+	// Enforced waits until a revision is in force on a node.
+	Enforced func(context.Context, *fsm.Node, log.Revision) error
 }

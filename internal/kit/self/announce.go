@@ -73,7 +73,7 @@ func Announce(ctx context.Context, c Config) (*Announcer, error) {
 	return n, n.announceAtStart(ctx)
 }
 
-// Run implements [component.Part].
+// Run implements [component.Component].
 func (n *Announcer) Run(ctx context.Context) error {
 	changed := make(chan struct{}, 1)
 	tasks := []func(context.Context){n.announceNative, n.announceAgain, func(ctx context.Context) { n.watchAddresses(ctx, changed) }}

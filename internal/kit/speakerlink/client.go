@@ -51,7 +51,7 @@ func (c *Client) Beat(ctx context.Context, b Beat) error {
 }
 
 // Ask puts a question to the voter that h connects to.
-func Ask(ctx context.Context, h *http.Client, q Question) (Answer, error) {
+func Ask(ctx context.Context, h *http.Client, q Query) (Answer, error) {
 	return post[Answer](ctx, h, PathStale, q)
 }
 

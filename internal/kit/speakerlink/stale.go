@@ -36,8 +36,8 @@ func PassText(cluster, node string) []byte {
 	return fmt.Appendf(nil, "varve BGP speaker\x00%s\x00%s", cluster, node)
 }
 
-// Question has these fields of the last [Beat].
-type Question struct {
+// Query has these fields of the last [Beat].
+type Query struct {
 	Node     string
 	Pass     []byte
 	Revision uint64

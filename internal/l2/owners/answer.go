@@ -29,7 +29,7 @@ func (o *Owners) Announcing(ctx context.Context, req *varvev1.AnnouncingRequest)
 	o.asked.Store(int64(time.Since(o.began)))
 	ctx, cancel := context.WithTimeout(ctx, inForceWait)
 	defer cancel()
-	inForce := o.cfg.InForce(ctx, log.Revision(req.Revision))
+	inForce := o.cfg.Enforced(ctx, log.Revision(req.Revision))
 	leaving := o.leaving.Load()
 	if leaving && req.Released {
 		o.released.Store(true)
@@ -86,7 +86,7 @@ func (o *Owners) Relieve(ctx context.Context) (moved, withdrawn int, err error) 
 	}
 	why := o.await(ctx, func() bool {
 		found := o.cfg.Log.View().Condition(o.cfg.Node)
-		return found.Leaving && o.cfg.InForce(ctx, found.Revision) >= found.Revision && !o.cfg.Lingers()
+		return found.Leaving && o.cfg.Enforced(ctx, found.Revision) >= found.Revision && !o.cfg.Lingers()
 	})
 	left := bgp.PlanOf(o.cfg.Log.View(), o.cfg.Node).ServicePrefixes()
 	if why != nil || left > 0 {

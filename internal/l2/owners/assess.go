@@ -100,7 +100,7 @@ func (t *term) lookAround() (due []*watch, well []string) {
 // assessNode returns the condition that the log should have for a node, and whether its agent is away.
 func (t *term) assessNode(ctx context.Context, view fsm.View, w *watch, well []string) (want fsm.Condition, unwell bool) {
 	t.mu.Lock()
-	node, inForce, seen, speaks := w.Node, w.InForce, w.signs, w.speaks
+	node, inForce, seen, speaks := w.Node, w.Enforced, w.signs, w.speaks
 	t.mu.Unlock()
 	want = view.Condition(w.name)
 	switch {

@@ -59,7 +59,7 @@ func (s *sim) speaker(node, signer string) string {
 		s.pass(time.Second / 2)
 		var err error
 		pass := ed25519.Sign(keyOf(signer), speakerlink.PassText("test", node))
-		last, err = s.nodes[s.leads()].AnswerSpeaker(speakerlink.Question{
+		last, err = s.nodes[s.leads()].AnswerSpeaker(speakerlink.Query{
 			Node: node, Pass: pass, Revision: uint64(s.reached(node)), NoSession: s.has("no session " + node),
 		})
 		if err != nil {

@@ -85,7 +85,7 @@ func (s *sim) newNode(name string) *Owners {
 			e.Actor, e.Origin = &eventpb.Actor{Role: eventpb.Role_ROLE_ADMIN}, &eventpb.Origin{Cluster: "test", Node: name}
 			return e
 		},
-		InForce:   func(context.Context, log.Revision) log.Revision { return s.reached(name) },
+		Enforced:  func(context.Context, log.Revision) log.Revision { return s.reached(name) },
 		Unplugged: func() bool { return s.has("dead " + name) },
 		NoSession: func() bool { return s.has("no session " + name) },
 		Lingers:   func() bool { return s.has("lingers " + name) },

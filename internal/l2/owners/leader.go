@@ -249,7 +249,7 @@ func (t *term) needs(a *placement.Address, leaving string) bool {
 	}
 	var inForce log.Revision
 	if w := t.watches[a.Node]; w != nil {
-		inForce = w.InForce
+		inForce = w.Enforced
 	}
 	mayAct := owner.State != placement.Away || (inForce != 0 && owner.Outdated[a.Addr] == "")
 	awaited := a.Node != "" && inForce < a.Revision && mayAct

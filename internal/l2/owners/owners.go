@@ -46,8 +46,8 @@ type Config struct {
 	Leads, KnowsLeader func() bool
 	// OfAdmin gives an event the actor and origin of this node as a voter.
 	OfAdmin func(*eventpb.Event) *eventpb.Event
-	// InForce waits until this node has acted on a revision, or until ctx ends. It returns the newest one on which it has.
-	InForce func(ctx context.Context, revision log.Revision) log.Revision
+	// Enforced waits until this node has acted on a revision, or until ctx ends. It returns the newest one on which it has.
+	Enforced func(ctx context.Context, revision log.Revision) log.Revision
 	// Unable returns why this node cannot announce, by the name of an L2 policy.
 	Unable func() map[string]string
 	// Unplugged reports whether this node has interfaces for announcing, and none has a carrier.

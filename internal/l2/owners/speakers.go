@@ -26,7 +26,7 @@ func (o *Owners) speakerWord(node string) (last word, asks bool) {
 }
 
 // AnswerSpeaker tells the BGP speaker of another node which routes it must withdraw. Anybody can call it.
-func (o *Owners) AnswerSpeaker(q speakerlink.Question) (speakerlink.Answer, error) {
+func (o *Owners) AnswerSpeaker(q speakerlink.Query) (speakerlink.Answer, error) {
 	view, key := o.cfg.Log.View(), -1
 	n, ok := view.Node(q.Node)
 	if ok && n.Cluster() == "" {

@@ -57,7 +57,7 @@ type tables struct {
 func (t *term) checkTables(ctx context.Context, view fsm.View, w *watch, well []string, want *fsm.Condition) {
 	spoken, asks := t.speakerWord(w.name)
 	t.mu.Lock()
-	reached, seen := max(w.InForce, w.kernel), w.signs
+	reached, seen := max(w.Enforced, w.kernel), w.signs
 	t.mu.Unlock()
 	if asks {
 		reached = max(reached, spoken.revision)

@@ -39,8 +39,8 @@ type watch struct {
 	poke              chan struct{} // makes it ask at once
 
 	placement.Node // never Settled; see [term.snapshot]
-	// InForce is the newest revision that the node has acted on; 0: not known.
-	InForce   log.Revision
+	// Enforced is the newest revision that the node has acted on; 0: not known.
+	Enforced  log.Revision
 	late      bool // the answer to the last question is due
 	wellSince time.Time
 	unable    map[string]string
@@ -166,7 +166,7 @@ func (t *term) ask(ctx context.Context, w *watch) answer {
 func (t *term) update(w *watch, change func()) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	state, late, confirmed := w.State, w.late, w.InForce >= t.moved
+	state, late, confirmed := w.State, w.late, w.Enforced >= t.moved
 	answering, handingOver, wellSince, noSessionSince := w.answering, w.handingOver, w.wellSince, w.noSessionSince
 	change()
 	t.noteWell(w.name)
@@ -180,7 +180,7 @@ func (t *term) update(w *watch, change func()) {
 		t.unsettled[w.name] = true
 	}
 	lateChanged := late != w.late && w.State == placement.Well
-	changed := state != w.State || lateChanged || confirmed != (w.InForce >= t.moved)
+	changed := state != w.State || lateChanged || confirmed != (w.Enforced >= t.moved)
 	if changed || t.resurvey {
 		timing.Wake(t.wake)
 	}
@@ -201,7 +201,7 @@ func (t *term) note(w *watch, a answer) {
 	// An agent that has just started may name a revision older than what its kernel has. That must cost it no address.
 	inForce := log.Revision(a.InForce)
 	if inForce >= w.wanted || time.Duration(a.UptimeNs) > lagLimit {
-		w.InForce = max(w.InForce, inForce)
+		w.Enforced = max(w.Enforced, inForce)
 	}
 	if inForce >= w.wanted {
 		w.wanted, w.wantedAt = t.cfg.Log.View().Revision(), now

@@ -25,8 +25,8 @@ type Change struct {
 	// Set has the policies of the new side that the old one lacks or has otherwise. Deleted has those that it drops.
 	Set     []*policy.Policy
 	Deleted []policy.Ref
-	// Doubts name objects that change in a way that the comparison may not see.
-	Doubts   []*finding.Finding
+	// Gaps name objects that change in a way that the comparison may not see.
+	Gaps     []*finding.Finding
 	Warnings []string
 
 	sides [2]*Side
@@ -36,7 +36,7 @@ type Change struct {
 // Combine lays each side over a cluster, which may be empty. Whatever either side has replaces the cluster's object of
 // that name on both sides. enforcement is for the workloads that are not in the cluster.
 func Combine(sides [2]*Side, cluster fsm.View, enforcement fsm.Enforcement) (*Change, error) {
-	c := &Change{sides: sides, base: cluster, Doubts: undecided(sides)}
+	c := &Change{sides: sides, base: cluster, Gaps: undecided(sides)}
 	c.Complete = !sides[0].incomplete && !sides[1].incomplete && len(sides[0].opaque)+len(sides[1].opaque) == 0
 	c.Unread = unreadOf(sides)
 	c.Cluster, c.Enforcement = cluster.Cluster(), enforcement
@@ -76,7 +76,7 @@ func Combine(sides [2]*Side, cluster fsm.View, enforcement fsm.Enforcement) (*Ch
 	for side, all := range overlay(policies, before, after) {
 		c.Policies[side] = slices.SortedFunc(maps.Values(all), func(a, b *policy.Policy) int { return a.Ref.Compare(b.Ref) })
 	}
-	c.Doubts = append(c.Doubts, c.unusedGroups()...)
+	c.Gaps = append(c.Gaps, c.unusedGroups()...)
 	c.resolve()
 	c.locate()
 	c.addWorkloads()
@@ -118,7 +118,7 @@ func (c *Change) addWorkloads() {
 			}
 		}
 	}
-	parties := map[string]policydiff.Party{}
+	parties := map[string]policydiff.Peer{}
 	for side := range own {
 		for key, w := range own[side] {
 			name := key.namespace + "/" + key.name
@@ -138,7 +138,7 @@ func (c *Change) addWorkloads() {
 			parties[name] = p
 		}
 	}
-	c.Parties = slices.AppendSeq(c.Parties, maps.Values(parties))
+	c.Peers = slices.AppendSeq(c.Peers, maps.Values(parties))
 }
 
 // inManifests reports whether an endpoint is a pod of a workload in the manifests, by its name and its labels.
@@ -167,7 +167,7 @@ func (c *Change) addEndpoints() {
 	}
 	for _, group := range groups {
 		e := group[0]
-		p := policydiff.Party{Name: e.Ref.String(), Namespace: e.Ref.Namespace, Kind: policydiff.Workload, Single: len(group) == 1}
+		p := policydiff.Peer{Name: e.Ref.String(), Namespace: e.Ref.Namespace, Kind: policydiff.Workload, Single: len(group) == 1}
 		if !p.Single {
 			p.Name += fmt.Sprintf(" (+%d)", len(group)-1)
 		}
@@ -185,7 +185,7 @@ func (c *Change) addEndpoints() {
 			}
 			p.Forms[side] = f
 		}
-		c.Parties = append(c.Parties, p)
+		c.Peers = append(c.Peers, p)
 	}
 }
 
@@ -194,7 +194,7 @@ func (c *Change) addNodes(labels [2]map[string]map[string]string) {
 	if !c.tellsNodesApart() {
 		return
 	}
-	parties := map[string]policydiff.Party{}
+	parties := map[string]policydiff.Peer{}
 	for side := range labels {
 		for name, own := range labels[side] {
 			f := &policydiff.Form{Node: &fsm.Node{Labels: own}}
@@ -210,7 +210,7 @@ func (c *Change) addNodes(labels [2]map[string]map[string]string) {
 			parties[name] = p
 		}
 	}
-	c.Parties = slices.AppendSeq(c.Parties, maps.Values(parties))
+	c.Peers = slices.AppendSeq(c.Peers, maps.Values(parties))
 }
 
 // warnOfUnknownNamespaces warns if policies select by labels of namespaces, and some workloads' namespaces are not known.

@@ -39,8 +39,8 @@ spec: {template: {metadata: {labels: {app: web}}, spec: {serviceAccountName: a, 
 		}
 		environments, _ := Environments(sources)
 		c, err := Combine(environments[0].Readings[0].Sides, fsm.New("default").View(), "")
-		if err == nil && len(c.Set)+len(c.Deleted)+len(c.Doubts) > 0 && len(sources[0].gaps) == 0 {
-			t.Errorf("set %v, deleted %v, undecided %v", c.Set, c.Deleted, c.Doubts)
+		if err == nil && len(c.Set)+len(c.Deleted)+len(c.Gaps) > 0 && len(sources[0].gaps) == 0 {
+			t.Errorf("set %v, deleted %v, undecided %v", c.Set, c.Deleted, c.Gaps)
 		}
 	})
 }

@@ -249,7 +249,7 @@ func undecided(sides [2]*Side) (doubts []*finding.Finding) {
 	}
 	for _, text := range slices.Sorted(maps.Keys(names)) {
 		name, why, _ := strings.Cut(text, ": ") // a gap has the text of its error
-		doubts = append(doubts, policydiff.Doubt(name, why))
+		doubts = append(doubts, policydiff.CoverageGap(name, why))
 	}
 	return doubts
 }

@@ -123,7 +123,7 @@ func (c *Change) unusedGroups() (doubts []*finding.Finding) {
 	}
 	slices.Sort(unused)
 	for _, group := range slices.Compact(unused) {
-		doubts = append(doubts, policydiff.Doubt(group, "no policy of the input refers to this group, but others may"))
+		doubts = append(doubts, policydiff.CoverageGap(group, "no policy of the input refers to this group, but others may"))
 	}
 	return doubts
 }

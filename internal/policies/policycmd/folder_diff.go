@@ -83,13 +83,13 @@ refused, 3 the cluster cannot be asked, 4 none changes, but the node may lack ch
 // answer returns what the diff says. No doubt changes that an object differs.
 func (d *folderDiff) answer() conclude.Answer {
 	if d.connections == nil {
-		return conclude.Answer{Doubts: d.plan.Doubts}
+		return conclude.Answer{Gaps: d.plan.Doubts}
 	}
-	doubts := d.connections.answer().Doubts
+	doubts := d.connections.answer().Gaps
 	if d.connections.replay == nil { // a replay has the doubts of the plan too
 		doubts = slices.Concat(d.plan.Doubts, doubts)
 	}
-	return conclude.Answer{Final: true, Doubts: doubts}
+	return conclude.Answer{Final: true, Gaps: doubts}
 }
 
 func diffFolder(ctx context.Context, conn *connection.Connection, f *gitops.Folder, o diffOptions) (*folderDiff, error) {
@@ -120,7 +120,7 @@ func diffFolder(ctx context.Context, conn *connection.Connection, f *gitops.Fold
 	}
 	change.KnownOnly = o.knownOnly
 	change.Warnings = append(gitops.FolderWarnings(d.plan), change.Warnings...)
-	change.Doubts = append(change.Doubts, beyondPolicy(changed)...)
+	change.Gaps = append(change.Gaps, beyondPolicy(changed)...)
 	d.connections = &diffReport{change: change}
 	d.connections.Result, err = policydiff.Compare(change.Input)
 	if err != nil || o.since == "" {
@@ -144,7 +144,7 @@ func beyondPolicy(changed []*varvev1.AppliedObject) []*finding.Finding {
 		return nil
 	}
 	const why = "may change which clients reach a Service; the rows cover only policies, so review the manifests"
-	return finding.Of(policydiff.Doubt(phrase.List(streams, diffNames), why))
+	return finding.Of(policydiff.CoverageGap(phrase.List(streams, diffNames), why))
 }
 
 func (d *folderDiff) print(out *output.Printer) error {
@@ -166,7 +166,7 @@ func (d *folderDiff) print(out *output.Printer) error {
 		return d.printJSON(out)
 	}
 	if d.connections == nil || d.connections.replay == nil {
-		conclude.Answer{Doubts: d.plan.Doubts}.Write(out.Stdout)
+		conclude.Answer{Gaps: d.plan.Doubts}.Write(out.Stdout)
 	}
 	if d.connections == nil {
 		return nil

@@ -191,7 +191,7 @@ func diff(ctx context.Context, conn *connection.Connection, names [2]string, o d
 	}
 	isLive := o.useCluster && o.at == "" && conn.Past() == nil
 	if err == nil && isLive && r.replay == nil { // a replay would have this doubt
-		r.flows.Doubts, err = staleLog(ctx, conn.Client())
+		r.flows.Gaps, err = staleLog(ctx, conn.Client())
 	}
 	return r, err
 }
@@ -290,7 +290,7 @@ func (r *diffReport) askReplay(ctx context.Context, conn *connection.Connection,
 	r.replay = resp.Msg
 	r.flows = conclude.Replay(r.replay)
 	if len(r.Changes)+len(r.undecided()) == 0 { // the rules have the same meaning for each flow that was not seen
-		r.flows.Doubts = slices.DeleteFunc(slices.Clone(r.flows.Doubts), func(f *finding.Finding) bool {
+		r.flows.Gaps = slices.DeleteFunc(slices.Clone(r.flows.Gaps), func(f *finding.Finding) bool {
 			return f.Kind == finding.NothingRecorded || f.Kind == finding.OpenUnknown
 		})
 	}

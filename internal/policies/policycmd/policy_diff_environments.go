@@ -23,8 +23,8 @@ func compareAll(sources [2]*manifests.Source, compare compareFunc) (first *diffR
 	environments, doubts := manifests.Environments(sources)
 	for i, e := range environments {
 		if i >= maxEnvironments {
-			first.change.Doubts = append(first.change.Doubts,
-				policydiff.Doubt(e.Name, fmt.Sprintf("over the limit of %d environments change; name its folder", maxEnvironments)))
+			first.change.Gaps = append(first.change.Gaps,
+				policydiff.CoverageGap(e.Name, fmt.Sprintf("over the limit of %d environments change; name its folder", maxEnvironments)))
 			continue
 		}
 		reports, err := compareReadings(e, compare)
@@ -118,7 +118,7 @@ func (r *diffReport) addDoubts(doubts iter.Seq[manifests.Environment], compare c
 		count++
 		if count > maxEnvironments {
 			const text = "not compared for the case that %s, since over %d such cases change; name the folder of one cluster"
-			r.change.Doubts = append(r.change.Doubts, policydiff.Doubt(e.Name, fmt.Sprintf(text, reading.If[0], maxEnvironments)))
+			r.change.Gaps = append(r.change.Gaps, policydiff.CoverageGap(e.Name, fmt.Sprintf(text, reading.If[0], maxEnvironments)))
 			break
 		}
 		other, err := compare(reading.Sides)
@@ -135,7 +135,7 @@ func (r *diffReport) addDoubts(doubts iter.Seq[manifests.Environment], compare c
 		}
 		r.takeUndecided(other)
 		if own != nil {
-			other.Result = &policydiff.Result{Parties: other.Parties, Changes: own}
+			other.Result = &policydiff.Result{Peers: other.Peers, Changes: own}
 			other.environment = e.Name
 			r.addOther(other)
 		}
@@ -161,8 +161,8 @@ func (r *diffReport) takeUndecided(other *diffReport) {
 	for _, f := range r.undecided() {
 		have[f.Text] = true
 	}
-	r.change.Doubts = append(r.change.Doubts, slices.DeleteFunc(other.undecided(), func(f *finding.Finding) bool { return have[f.Text] })...)
-	other.change.Doubts, other.Doubts = nil, nil
+	r.change.Gaps = append(r.change.Gaps, slices.DeleteFunc(other.undecided(), func(f *finding.Finding) bool { return have[f.Text] })...)
+	other.change.Gaps, other.Gaps = nil, nil
 }
 
 func (r *diffReport) addOther(other *diffReport) {

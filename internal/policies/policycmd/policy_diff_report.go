@@ -40,11 +40,11 @@ func (r *diffReport) differs() bool {
 // answer returns what the report says. A change that may have an effect counts as one, so only what nodes lack gives the exit code 4.
 func (r *diffReport) answer() conclude.Answer {
 	lacksFlows := r.flows.Has(finding.NodeSilent, finding.FlowsGone)
-	return conclude.Answer{Final: r.flows.Final || (r.differs() && !lacksFlows), Doubts: slices.Concat(r.undecided(), r.flows.Doubts)}
+	return conclude.Answer{Final: r.flows.Final || (r.differs() && !lacksFlows), Gaps: slices.Concat(r.undecided(), r.flows.Gaps)}
 }
 
 // changeOf says what happens to a party itself; "" if nothing does.
-func changeOf(p policydiff.Party) string {
+func changeOf(p policydiff.Peer) string {
 	switch was, is := p.Forms[policydiff.Old], p.Forms[policydiff.New]; {
 	case was == is || p.Kind == policydiff.StandIn:
 		return ""
@@ -57,7 +57,7 @@ func changeOf(p policydiff.Party) string {
 }
 
 func (r *diffReport) changedWorkloads() (names []string) {
-	for _, p := range r.Parties {
+	for _, p := range r.Peers {
 		if what := changeOf(p); what != "" {
 			names = append(names, p.Name+" ("+what+")")
 		}
@@ -65,8 +65,8 @@ func (r *diffReport) changedWorkloads() (names []string) {
 	return names
 }
 
-func (r *diffReport) count(kind policydiff.PartyKind) (n int) {
-	for _, p := range r.Parties {
+func (r *diffReport) count(kind policydiff.PeerKind) (n int) {
+	for _, p := range r.Peers {
 		if p.Kind == kind {
 			n++
 		}
@@ -75,7 +75,7 @@ func (r *diffReport) count(kind policydiff.PartyKind) (n int) {
 }
 
 // undecided returns the doubts about objects and rules that may change something.
-func (r *diffReport) undecided() []*finding.Finding { return slices.Concat(r.change.Doubts, r.Doubts) }
+func (r *diffReport) undecided() []*finding.Finding { return slices.Concat(r.change.Gaps, r.Gaps) }
 
 // diffSection is a table of the report. Its title and header are ours; its cells may have users' text.
 type diffSection struct {
@@ -249,7 +249,7 @@ func (r *diffReport) portlessLines(maxNames int) (lines []string) {
 
 // headline is the first line of a report without tables.
 func (r *diffReport) headline() string {
-	if len(r.flows.Doubts) > 0 {
+	if len(r.flows.Gaps) > 0 {
 		return "The manifests open and close no connection, but the test of recorded flows is incomplete."
 	}
 	return "No connection opens or closes."
@@ -262,10 +262,10 @@ type diffParties struct {
 }
 
 func (r *diffReport) partiesOf(s policydiff.Set) diffParties {
-	out := diffParties{AllExcept: 2*s.Len() > len(r.Parties) && r.environment == "" && !r.notAlone, Names: []string{}}
-	for i := range r.Parties {
+	out := diffParties{AllExcept: 2*s.Len() > len(r.Peers) && r.environment == "" && !r.notAlone, Names: []string{}}
+	for i := range r.Peers {
 		if s.Has(i) != out.AllExcept {
-			out.Names = append(out.Names, r.Parties[i].Name)
+			out.Names = append(out.Names, r.Peers[i].Name)
 		}
 	}
 	return out
@@ -274,9 +274,9 @@ func (r *diffReport) partiesOf(s policydiff.Set) diffParties {
 func (r *diffReport) json() (_ []byte, err error) {
 	type (
 		party struct {
-			Name   string               `json:"name"`
-			Kind   policydiff.PartyKind `json:"kind"`
-			Change string               `json:"change,omitempty"`
+			Name   string              `json:"name"`
+			Kind   policydiff.PeerKind `json:"kind"`
+			Change string              `json:"change,omitempty"`
 		}
 		ports struct {
 			Protocol string `json:"protocol"`
@@ -330,7 +330,7 @@ func (r *diffReport) json() (_ []byte, err error) {
 	doc.Unread = r.unread()
 	listed := map[string]bool{}
 	for _, one := range r.all() {
-		for _, p := range one.Parties {
+		for _, p := range one.Peers {
 			if one == r || !listed[p.Name] {
 				doc.Parties, listed[p.Name] = append(doc.Parties, party{p.Name, p.Kind, changeOf(p)}), true
 			}

@@ -53,7 +53,7 @@ gone, or none is recorded: then the policies may lack connections.`,
 				out.Warn(warning)
 			}
 			fmt.Fprintln(out.Stderr, strings.Join(render.CoverageLines(out, r.Msg.Coverage), "\n"))
-			answer := conclude.Answer{Doubts: r.Msg.Doubts}
+			answer := conclude.Answer{Gaps: r.Msg.Doubts}
 			answer.Write(out.Stderr)
 			return answer.Exit()
 		}),

@@ -47,7 +47,7 @@ change the list, such as the flows of a node. With --log no agent is needed.`),
 				return err
 			}
 			r := resp.Msg
-			err = conclude.Answer{No: len(r.Rules) > 0, Doubts: r.Doubts}.Print(out, r, func() { showUnused(out, r) })
+			err = conclude.Answer{No: len(r.Rules) > 0, Gaps: r.Doubts}.Print(out, r, func() { showUnused(out, r) })
 			for _, w := range r.Warnings {
 				if !slices.ContainsFunc(r.Doubts, func(f *finding.Finding) bool { return f.Text == w }) {
 					out.Warn(w)

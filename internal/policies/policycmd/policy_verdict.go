@@ -66,7 +66,7 @@ denied if it reaches no backend, or if the DNS query for a name is refused.`,
 			if err := out.Print(resp.Msg, func() { showVerdict(out, resp.Msg) }); err != nil {
 				return err
 			}
-			return conclude.Answer{No: !resp.Msg.Allowed, Doubts: resp.Msg.Doubts}.Exit() // the caveat has their sentences
+			return conclude.Answer{No: !resp.Msg.Allowed, Gaps: resp.Msg.Doubts}.Exit() // the caveat has their sentences
 		}),
 	}
 	flags := cmd.Flags()

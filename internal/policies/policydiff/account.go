@@ -37,7 +37,7 @@ func (s *standIns) unanswered(c *comparison, statements []statement) (rest []sta
 // ofChangedParties returns the statements that apply to a workload or node on one side only, because its labels or named
 // ports change.
 func (s *standIns) ofChangedParties(c *comparison, rules []*rule) (changed []statement) {
-	if !slices.ContainsFunc(s.in.Parties, func(p Party) bool { return p.isLasting() && p.Forms[Old] != p.Forms[New] }) {
+	if !slices.ContainsFunc(s.in.Peers, func(p Peer) bool { return p.isLasting() && p.Forms[Old] != p.Forms[New] }) {
 		return nil
 	}
 	type key struct {
@@ -95,7 +95,7 @@ func (s *standIns) peerSelector(st statement) *selector {
 // question is a statement that has given no row, with the stand-ins that can show what it does.
 type question struct {
 	statement
-	subjectWitnesses, peerWitnesses []Party
+	subjectWitnesses, peerWitnesses []Peer
 	// doubt says why the statement may have an effect, even if the stand-ins show none.
 	doubt string
 }

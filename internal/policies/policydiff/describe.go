@@ -24,7 +24,7 @@ func (r *Result) Describe(s Set, limit int) string {
 func (r *Result) describe(has func(int) bool, limit int) (text string, items int) {
 	var parts, nodes []string
 	allNodes := true
-	for i, p := range r.Parties {
+	for i, p := range r.Peers {
 		if p.Namespace == "" && p.Kind != Range {
 			allNodes = allNodes && has(i)
 			if has(i) {
@@ -62,11 +62,11 @@ func (r *Result) describe(has func(int) bool, limit int) (text string, items int
 
 // pods names workloads and their stand-ins. A whole namespace is "NAMESPACE/*".
 func (r *Result) pods(has func(int) bool) (names []string) {
-	for i := 0; i < len(r.Parties); {
-		namespace, first, before := r.Parties[i].Namespace, i, len(names)
-		for ; i < len(r.Parties) && r.Parties[i].Namespace == namespace; i++ {
+	for i := 0; i < len(r.Peers); {
+		namespace, first, before := r.Peers[i].Namespace, i, len(names)
+		for ; i < len(r.Peers) && r.Peers[i].Namespace == namespace; i++ {
 			if namespace != "" && has(i) {
-				names = append(names, r.Parties[i].Name)
+				names = append(names, r.Peers[i].Name)
 			}
 		}
 		if n := len(names) - before; n > 1 && n == i-first {
@@ -85,11 +85,11 @@ func (r *Result) world(has func(int) bool, limit int) (names []string, items int
 	var blocks []*block
 	var around []int // the ranges that contain the present one
 	blockOf := map[int]*block{}
-	for i, p := range r.Parties {
+	for i, p := range r.Peers {
 		if p.Kind != Range {
 			continue
 		}
-		for len(around) > 0 && !within(p.Prefix, r.Parties[around[len(around)-1]].Prefix) {
+		for len(around) > 0 && !within(p.Prefix, r.Peers[around[len(around)-1]].Prefix) {
 			around = around[:len(around)-1]
 		}
 		var outer *block
@@ -126,7 +126,7 @@ func (r *Result) Server(c Change, limit int) string {
 		return r.Describe(c.To, limit)
 	}
 	for i := range c.To.All() {
-		if r.Parties[i].Prefix == allIPv4 {
+		if r.Peers[i].Prefix == allIPv4 {
 			return "name " + c.Name
 		}
 	}

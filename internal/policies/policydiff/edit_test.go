@@ -90,10 +90,10 @@ func drawEdit(t *rapid.T) (sides [2][]*eventpb.PolicySet, edited []*eventpb.Port
 }
 
 func compareSides(
-	t *rapid.T, pods []*eventpb.EndpointCreated, sets [2][]*eventpb.PolicySet, knownOnly, complete bool, more ...policydiff.Party,
+	t *rapid.T, pods []*eventpb.EndpointCreated, sets [2][]*eventpb.PolicySet, knownOnly, complete bool, more ...policydiff.Peer,
 ) *policydiff.Result {
 	in := inputOf([2]*cluster{newCluster(t, pods, sets[0]), newCluster(t, pods, sets[1])})
-	in.Parties = slices.DeleteFunc(append(in.Parties, more...), func(p policydiff.Party) bool { return p.Forms[1] == nil })
+	in.Peers = slices.DeleteFunc(append(in.Peers, more...), func(p policydiff.Peer) bool { return p.Forms[1] == nil })
 	in.KnownOnly, in.Complete = knownOnly, complete
 	r, err := policydiff.Compare(policydiff.WithWitnesses(in, 24))
 	if err != nil {
@@ -109,7 +109,7 @@ func TestSilenceIsRight(t *testing.T) {
 		sets, edited := drawEdit(t)
 		pods := []*eventpb.EndpointCreated{drawPod(t, 0)}
 		r := compareSides(t, pods, sets, rapid.Bool().Draw(t, "known only"), rapid.Bool().Draw(t, "complete"))
-		if len(r.Changes)+len(r.Doubts) > 0 {
+		if len(r.Changes)+len(r.Gaps) > 0 {
 			return
 		}
 		ends := []string{nodeAddr.String()}
@@ -174,13 +174,13 @@ func facts(r *policydiff.Result) map[string]bool {
 	for _, c := range r.Changes {
 		for from := range c.From.All() {
 			for to := range c.To.All() {
-				if from != to || !r.Parties[from].Single {
-					all[fmt.Sprintln(c.Kind, r.Parties[from].Name, "->", r.Parties[to].Name, c.Name, c.PortsText(), c.Before, c.After, c.If)] = true
+				if from != to || !r.Peers[from].Single {
+					all[fmt.Sprintln(c.Kind, r.Peers[from].Name, "->", r.Peers[to].Name, c.Name, c.PortsText(), c.Before, c.After, c.If)] = true
 				}
 			}
 		}
 	}
-	for _, f := range r.Doubts {
+	for _, f := range r.Gaps {
 		text := f.Name + ": " + f.Detail
 		all[text] = true
 	}
@@ -200,10 +200,10 @@ func TestRowsSurviveAnUnrelatedEdit(t *testing.T) {
 			Ports: []*eventpb.Port{{Protocol: 6, First: 2, Last: 2}, {Protocol: 6, Name: "far"}},
 		}}
 		sets[1] = append(sets[1], clusterwide("far", &eventpb.PolicySpec{Subject: far, Ingress: rules, DefaultDenyIngress: true}))
-		var more []policydiff.Party
+		var more []policydiff.Peer
 		if !knownOnly && rapid.Bool().Draw(t, "a new workload") {
 			f := &policydiff.Form{Labels: policy.EndpointLabels("default", "far", nil, map[string]string{"name": "far"}, "")}
-			more = append(more, policydiff.Party{Name: "far/new", Namespace: "far", Kind: policydiff.Workload, Forms: [2]*policydiff.Form{nil, f}})
+			more = append(more, policydiff.Peer{Name: "far/new", Namespace: "far", Kind: policydiff.Workload, Forms: [2]*policydiff.Form{nil, f}})
 		}
 		beside := facts(compareSides(t, pods, sets, knownOnly, false, more...))
 		for _, fact := range slices.Sorted(maps.Keys(alone)) {

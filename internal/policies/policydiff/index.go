@@ -9,14 +9,14 @@ import (
 
 // podIndex finds the pods that a selector matches on one side, without trying all.
 type podIndex struct {
-	parties []Party
+	parties []Peer
 	side    int
 	pods    []int
 	byLabel map[[2]string][]int // by key and value
 	found   map[string][]int    // by selector
 }
 
-func newPodIndex(parties []Party, side int) *podIndex {
+func newPodIndex(parties []Peer, side int) *podIndex {
 	x := &podIndex{parties: parties, side: side, byLabel: map[[2]string][]int{}, found: map[string][]int{}}
 	for i := range parties {
 		if f := parties[i].Forms[side]; f.isPod() {

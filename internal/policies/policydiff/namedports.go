@@ -41,7 +41,7 @@ func makeUpPorts(in *Input) *madeUpPorts {
 	if len(names) == 0 {
 		return m
 	}
-	for _, p := range in.Parties {
+	for _, p := range in.Peers {
 		for _, f := range p.Forms {
 			for i := 0; f != nil && i < len(f.Ports); i++ {
 				taken[f.Ports[i].Port] = true

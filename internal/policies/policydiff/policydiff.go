@@ -37,8 +37,8 @@ type Input struct {
 	Cluster string // name of the local cluster
 	// Policies are resolved and sorted, as in a View.
 	Policies [2][]*policy.Policy
-	// Parties are the known workloads and nodes, each with its own name.
-	Parties []Party
+	// Peers are the known workloads and nodes, each with its own name.
+	Peers []Peer
 	// Namespaces has the labels of the known namespaces.
 	Namespaces [2]map[string]map[string]string
 	// Enforcement is the mode of the nodes on which stand-ins run.
@@ -61,24 +61,24 @@ type Input struct {
 	witnesses int // replaces maxWitnesses, if set
 }
 
-// PartyKind says what a [Party] is.
-type PartyKind string
+// PeerKind says what a [Party] is.
+type PeerKind string
 
 // The kinds of parties.
 const (
-	Workload PartyKind = "workload"
+	Workload PeerKind = "workload"
 	// StandIn is a pod or node that is not known to exist, with labels that a policy names.
-	StandIn PartyKind = "stand-in"
-	Node    PartyKind = "node"
-	Entity  PartyKind = "entity"
+	StandIn PeerKind = "stand-in"
+	Node    PeerKind = "node"
+	Entity  PeerKind = "entity"
 	// Range has the addresses of a prefix that are in no narrower Range.
-	Range PartyKind = "range"
+	Range PeerKind = "range"
 )
 
-// Party is one end of connections.
-type Party struct {
+// Peer is one end of connections.
+type Peer struct {
 	Name      string
-	Kind      PartyKind
+	Kind      PeerKind
 	Namespace string // "" if it is no workload, and no stand-in for one
 	// Single says that it is one pod or node, which always reaches itself. Otherwise a connection to itself is one
 	// between two replicas.
@@ -87,7 +87,7 @@ type Party struct {
 	Prefix netip.Prefix // of a Range
 }
 
-func (p *Party) isLasting() bool { return p.Forms[Old] != nil && p.Forms[New] != nil }
+func (p *Peer) isLasting() bool { return p.Forms[Old] != nil && p.Forms[New] != nil }
 
 // Form is what policies see of a party on one side.
 type Form struct {
@@ -153,10 +153,10 @@ type Change struct {
 
 // Result is what a change does.
 type Result struct {
-	Parties []Party
+	Peers   []Peer
 	Changes []Change // by kind; then those with the most parties first
-	// Doubts name each changed rule that has no change, and may still have an effect.
-	Doubts []*finding.Finding
+	// Gaps name each changed rule that has no change, and may still have an effect.
+	Gaps []*finding.Finding
 	// Refused has the changed rules that have no effect because the other end refuses all their connections.
 	Refused []string
 	// PortlessOpened and PortlessClosed name the pods that the last policy stops, or the first one begins, to select.
@@ -164,8 +164,8 @@ type Result struct {
 	PortlessOpened, PortlessClosed []string
 }
 
-// Doubt returns the doubt that the effect of a file, an object or a rule is not known. why may be empty.
-func Doubt(name, why string) *finding.Finding {
+// CoverageGap returns the doubt that the effect of a file, an object or a rule is not known. why may be empty.
+func CoverageGap(name, why string) *finding.Finding {
 	return finding.Doubts(&finding.Finding{Kind: finding.Unread, Name: name, Detail: why})[0]
 }
 
@@ -197,9 +197,9 @@ func (s *standIns) result(c *comparison, probes []*probe, undecided []*finding.F
 		p.addChanges(c)
 	}
 	r := &Result{
-		Parties: c.parties,
+		Peers:   c.parties,
 		Changes: c.sortedChanges(),
-		Doubts:  undecided,
+		Gaps:    undecided,
 		Refused: slices.Compact(slices.Sorted(slices.Values(s.refused))),
 	}
 	for i := range r.Changes {
@@ -215,7 +215,7 @@ func shareEqual(in *Input) {
 	for _, p := range in.Policies[Old] {
 		old[p.Ref] = p
 	}
-	in.Policies[New], in.Parties = slices.Clone(in.Policies[New]), slices.Clone(in.Parties)
+	in.Policies[New], in.Peers = slices.Clone(in.Policies[New]), slices.Clone(in.Peers)
 	for i, p := range in.Policies[New] {
 		o := old[p.Ref]
 		sameManifest := o != nil && p.Set.GetManifest() != "" && o.Set.GetManifest() == p.Set.GetManifest()
@@ -223,8 +223,8 @@ func shareEqual(in *Input) {
 			in.Policies[New][i] = o
 		}
 	}
-	for i := range in.Parties {
-		in.Parties[i].shareForms()
+	for i := range in.Peers {
+		in.Peers[i].shareForms()
 	}
 }
 
@@ -237,7 +237,7 @@ func sameLists(a, b *policy.Policy) bool {
 	})
 }
 
-func (p *Party) shareForms() {
+func (p *Peer) shareForms() {
 	a, b := p.Forms[Old], p.Forms[New]
 	if a == nil || b == nil {
 		return

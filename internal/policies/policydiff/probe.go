@@ -82,7 +82,7 @@ type assumedAt struct {
 // probe looks for the effects of statements. Its comparisons have the same parties, and ask only the tables that they need.
 type probe struct {
 	*standIns
-	parties     []Party
+	parties     []Peer
 	comparisons map[assumedAt]*comparison
 	rows        table[string, *conditionalRow]
 }
@@ -99,7 +99,7 @@ type conditionalRow struct {
 // the parties of c first, and then witnesses. It adds those that have rows to s.used.
 func (s *standIns) account(c *comparison) (probes []*probe, undecided []*finding.Finding, err error) {
 	var questions []*question
-	rules, all := s.rules(), table[string, Party]{numbers: maps.Clone(s.used.numbers), values: slices.Clone(s.used.values)}
+	rules, all := s.rules(), table[string, Peer]{numbers: maps.Clone(s.used.numbers), values: slices.Clone(s.used.values)}
 	index, known := newRuleIndex(rules), &probe{standIns: s, parties: c.parties, comparisons: map[assumedAt]*comparison{{}: c}}
 	for _, st := range s.unanswered(c, s.changedStatements(rules)) {
 		related := index.related(st)
@@ -121,9 +121,9 @@ func (s *standIns) account(c *comparison) (probes []*probe, undecided []*finding
 		switch found := wider.find(q, !s.in.KnownOnly); {
 		case found && s.in.KnownOnly:
 			undecided = append(undecided,
-				Doubt(q.rule.String(), "it concerns only pods or nodes that are not known; leave out --known-only to see them"))
+				CoverageGap(q.rule.String(), "it concerns only pods or nodes that are not known; leave out --known-only to see them"))
 		case !found && q.doubt != "":
-			undecided = append(undecided, Doubt(q.rule.String(), q.doubt))
+			undecided = append(undecided, CoverageGap(q.rule.String(), q.doubt))
 		}
 	}
 	probes = []*probe{known, wider}

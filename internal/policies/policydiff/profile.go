@@ -15,7 +15,7 @@ import (
 
 // comparison is the state of one run over one list of parties.
 type comparison struct {
-	parties  []Party
+	parties  []Peer
 	policies [2][]*policy.Policy
 	pods     [2]*podIndex
 	nodes    [2][]int
@@ -84,7 +84,7 @@ type class struct {
 	pair  int
 }
 
-func newComparison(in *Input, policies [2][]*policy.Policy, parties []Party) *comparison {
+func newComparison(in *Input, policies [2][]*policy.Policy, parties []Peer) *comparison {
 	c := &comparison{
 		parties: parties, policies: policies, pods: [2]*podIndex{newPodIndex(parties, Old), newPodIndex(parties, New)},
 		splits: map[splitBy][]Set{}, combined: map[[2]int][]int{}, contents: map[[2]contents]effect{}, changes: map[changeKey]*Change{},

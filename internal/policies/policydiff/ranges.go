@@ -20,9 +20,9 @@ var (
 )
 
 // entities returns a party for each reserved identity in the cluster. Other clusters are one only if something names them.
-func entities(policies [2][]*policy.Policy, known []Party) (out []Party) {
+func entities(policies [2][]*policy.Policy, known []Peer) (out []Peer) {
 	add := func(name policy.Entity, f *Form) {
-		out = append(out, Party{Name: string(name), Kind: Entity, Forms: [2]*Form{f, f}})
+		out = append(out, Peer{Name: string(name), Kind: Entity, Forms: [2]*Form{f, f}})
 	}
 	add(policy.EntityHost, &Form{reserved: abi.IdentityHost})
 	add(policy.EntityRemoteNode, &Form{Node: &fsm.Node{}})
@@ -31,7 +31,7 @@ func entities(policies [2][]*policy.Policy, known []Party) (out []Party) {
 	add(policy.EntityIngress, &Form{reserved: abi.IdentityIngress})
 	add(policy.EntityInit, &Form{reserved: abi.IdentityInit})
 	add(policy.EntityUnmanaged, &Form{reserved: abi.IdentityUnmanaged})
-	meshed := slices.ContainsFunc(known, func(p Party) bool { return p.Forms[New] != nil && p.Forms[New].Remote })
+	meshed := slices.ContainsFunc(known, func(p Peer) bool { return p.Forms[New] != nil && p.Forms[New].Remote })
 	for p := range eachPeer(policies) {
 		meshed = meshed || p.Entity == policy.EntityClusterMesh
 	}
@@ -43,7 +43,7 @@ func entities(policies [2][]*policy.Policy, known []Party) (out []Party) {
 
 // ranges divides the world by all prefixes that rules name. The result is sorted, with wider prefixes first. It lacks
 // prefixes that narrower ones fill.
-func ranges(policies [2][]*policy.Policy, names map[netip.Prefix]string) (out []Party) {
+func ranges(policies [2][]*policy.Policy, names map[netip.Prefix]string) (out []Peer) {
 	named := map[netip.Prefix]bool{allIPv4: true, allIPv6: true, mapped: true}
 	for p := range eachPeer(policies) {
 		if p.CIDR.IsValid() {
@@ -68,7 +68,7 @@ func ranges(policies [2][]*policy.Policy, names map[netip.Prefix]string) (out []
 		}
 		if p.Contains(addr) && p != mapped {
 			f := &Form{addr: addr}
-			out = append(out, Party{Name: cmp.Or(names[p], p.String()), Kind: Range, Prefix: p, Forms: [2]*Form{f, f}})
+			out = append(out, Peer{Name: cmp.Or(names[p], p.String()), Kind: Range, Prefix: p, Forms: [2]*Form{f, f}})
 		}
 	}
 	return out

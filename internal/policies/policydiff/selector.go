@@ -130,7 +130,7 @@ func (x *selector) namespace() string {
 
 // standsFor reports whether the rows of a known party that x matches can answer for x. A party that comes or goes does so
 // only if x names one of its own labels. Otherwise a new workload could hide what a rule does for the whole namespace.
-func (x *selector) standsFor(p *Party) bool {
+func (x *selector) standsFor(p *Peer) bool {
 	return p.isLasting() || x.namesOwnLabel()
 }
 

@@ -20,9 +20,9 @@ type standIns struct {
 	// relabelledNamespaces are those whose labels change.
 	relabelledNamespaces []string
 	// used has the stand-ins of the result, by name.
-	used table[string, Party]
+	used table[string, Peer]
 	// outside has the entities and the ranges, which are the same in all comparisons.
-	outside []Party
+	outside []Peer
 }
 
 func newStandIns(in *Input) *standIns {
@@ -30,14 +30,14 @@ func newStandIns(in *Input) *standIns {
 	if !in.KnownOnly {
 		s.addUnmatched()
 	}
-	s.outside = slices.Concat(entities(in.Policies, slices.Concat(in.Parties, s.used.values)), ranges(in.Policies, in.RangeNames))
+	s.outside = slices.Concat(entities(in.Policies, slices.Concat(in.Peers, s.used.values)), ranges(in.Policies, in.RangeNames))
 	return s
 }
 
 // partiesWith returns the parties of a comparison that has some stand-ins.
-func (s *standIns) partiesWith(standIns []Party) []Party {
-	parties := slices.Concat(s.in.Parties, standIns)
-	slices.SortFunc(parties, func(a, b Party) int {
+func (s *standIns) partiesWith(standIns []Peer) []Peer {
+	parties := slices.Concat(s.in.Peers, standIns)
+	slices.SortFunc(parties, func(a, b Peer) int {
 		return cmp.Or(cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Name, b.Name))
 	})
 	return append(parties, s.outside...)
@@ -59,12 +59,12 @@ func (s *standIns) addUnmatched() {
 	for p := range eachPeer(s.in.Policies) {
 		s.ofPeer(p)
 	}
-	known := [2]*podIndex{newPodIndex(s.in.Parties, Old), newPodIndex(s.in.Parties, New)}
+	known := [2]*podIndex{newPodIndex(s.in.Peers, Old), newPodIndex(s.in.Peers, New)}
 	for _, x := range s.values {
 		for _, labels := range s.choices(x.target, x.reqs).variants() {
 			isKnown := func(index *podIndex) bool {
 				return slices.ContainsFunc(index.matching(x.Selector), func(i int) bool {
-					p := &s.in.Parties[i]
+					p := &s.in.Peers[i]
 					return x.standsFor(p) && hasAll(p.Forms[index.side].Labels, labels)
 				})
 			}
@@ -104,7 +104,7 @@ func (s *standIns) choices(t target, reqs requirements) choices {
 }
 
 // party returns the stand-in with just some labels. A node without labels has no name: an entity stands for it.
-func (s *standIns) party(t target, labels map[string]string) Party {
+func (s *standIns) party(t target, labels map[string]string) Peer {
 	labels = maps.Clone(labels)
 	if t == pods {
 		return s.pod(labels)
@@ -112,7 +112,7 @@ func (s *standIns) party(t target, labels map[string]string) Party {
 	_, servesAPI := labels[apiServerLabel]
 	maps.DeleteFunc(labels, func(key, _ string) bool { return strings.Contains(key, ":") })
 	f := &Form{Node: &fsm.Node{Labels: labels, KubeAPIServer: servesAPI}}
-	p := Party{Kind: StandIn, Forms: [2]*Form{f, f}}
+	p := Peer{Kind: StandIn, Forms: [2]*Form{f, f}}
 	switch {
 	case len(labels) == 0:
 	case servesAPI:
@@ -124,7 +124,7 @@ func (s *standIns) party(t target, labels map[string]string) Party {
 }
 
 // pod returns the stand-in with some labels of a selector. It takes those that are not the pod's own out of the map.
-func (s *standIns) pod(labels map[string]string) Party {
+func (s *standIns) pod(labels map[string]string) Peer {
 	namespace, cluster := cmp.Or(labels[policy.KeyNamespace], other), cmp.Or(labels[policy.KeyCluster], s.in.Cluster)
 	account, remote := cmp.Or(labels[policy.KeyServiceAccount], other), cluster != s.in.Cluster
 	known := !remote && (s.in.Namespaces[Old][namespace] != nil || s.in.Namespaces[New][namespace] != nil)
@@ -139,7 +139,7 @@ func (s *standIns) pod(labels map[string]string) Party {
 			delete(labels, key)
 		}
 	}
-	p := Party{Kind: StandIn, Namespace: namespace}
+	p := Peer{Kind: StandIn, Namespace: namespace}
 	for side := range p.Forms {
 		inherited := maps.Clone(ofNamespace)
 		if known {

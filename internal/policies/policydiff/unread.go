@@ -74,7 +74,7 @@ func (r *Result) MayReverse(c Change, parts []Unread) (names []string, best int)
 func (r *Result) endOf(s Set) end {
 	e := end{names: map[string]map[string]bool{}}
 	for i := range s.All() {
-		p := &r.Parties[i]
+		p := &r.Peers[i]
 		for _, f := range p.Forms {
 			if !f.isPod() || f.Remote {
 				continue

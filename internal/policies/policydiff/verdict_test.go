@@ -119,13 +119,13 @@ func (c *cluster) passes(t *rapid.T, from, to string, q verdict.Question) (allow
 }
 
 func inputOf(sides [2]*cluster) policydiff.Input {
-	in := policydiff.Input{Cluster: "default", Parties: make([]policydiff.Party, podCount+1)}
+	in := policydiff.Input{Cluster: "default", Peers: make([]policydiff.Peer, podCount+1)}
 	for side, c := range sides {
 		for p := range c.Policies() {
 			in.Policies[side] = append(in.Policies[side], p.Policy)
 		}
 		for i := range podCount {
-			p := &in.Parties[i]
+			p := &in.Peers[i]
 			p.Name, p.Namespace, p.Kind, p.Single = fmt.Sprint("ns/pod", i), "ns", policydiff.Workload, true
 			if e, ok := c.Endpoint(fsm.ParseEndpointRef(p.Name)); ok {
 				id, _ := c.Identity(e.Identity)
@@ -133,7 +133,7 @@ func inputOf(sides [2]*cluster) policydiff.Input {
 			}
 		}
 		node, _ := c.Node("two")
-		p := &in.Parties[podCount]
+		p := &in.Peers[podCount]
 		p.Name, p.Kind, p.Single, p.Forms[side] = nodeAddr.String(), policydiff.Node, true, &policydiff.Form{Node: node, Addr: nodeAddr}
 	}
 	return in
@@ -142,7 +142,7 @@ func inputOf(sides [2]*cluster) policydiff.Input {
 // partiesOf returns the index of each party, by the name that package verdict has for it.
 func partiesOf(r *policydiff.Result) map[string]int {
 	parties := map[string]int{}
-	for i, p := range r.Parties {
+	for i, p := range r.Peers {
 		switch p.Kind {
 		case policydiff.Workload, policydiff.Node:
 			parties[p.Name] = i
@@ -222,7 +222,7 @@ func TestAgreesWithVerdicts(t *testing.T) {
 		name, parties := rapid.SampledFrom(dnsNames).Draw(t, "name"), partiesOf(r)
 		for from, i := range parties {
 			for to, j := range parties {
-				a, b := r.Parties[i], r.Parties[j]
+				a, b := r.Peers[i], r.Peers[j]
 				ofNode := a.Kind == policydiff.Node || b.Kind == policydiff.Node
 				host := "reserved:" + policy.ReservedLabels(abi.IdentityHost)[0].Key
 				neitherSingle := !a.Single && !b.Single

@@ -32,7 +32,7 @@ type surroundings struct {
 //
 // It begins with just the labels that x needs, and adds those that break a hiding selector or meet an exact one.
 // complete is false if that takes too many stand-ins.
-func (s *standIns) witnesses(x *selector, side, end int, around *surroundings) (found []Party, complete bool) {
+func (s *standIns) witnesses(x *selector, side, end int, around *surroundings) (found []Peer, complete bool) {
 	remote := opposite(hasLabel(policy.KeyCluster, s.in.Cluster))
 	queue, seen := []requirements{x.reqs}, map[string]bool{}
 	if end == peerEnd && x.target == pods {

@@ -39,8 +39,8 @@ type limits interface {
 	GetReadNamespaces() []string
 }
 
-// Rights says what the owner of a credential with a scope may do: "may change policies in shop", "sees only shop".
-func Rights(scope limits) string {
+// Permissions says what the owner of a credential with a scope may do: "may change policies in shop", "sees only shop".
+func Permissions(scope limits) string {
 	if seen := scope.GetReadNamespaces(); len(seen) > 0 {
 		return "sees only " + strings.Join(seen, ", ")
 	}

@@ -156,7 +156,7 @@ func FromPast(ctx context.Context, err error) error {
 		code = connect.CodeCanceled
 	case errors.Is(err, history.ErrNotFetched):
 		code = connect.CodeUnavailable
-	case errors.Is(err, past.ErrMoment), errors.Is(err, past.ErrQuestion):
+	case errors.Is(err, past.ErrMoment), errors.Is(err, past.ErrQuery):
 		code = connect.CodeInvalidArgument
 	case errors.Is(err, past.ErrFuture), errors.Is(err, past.ErrClock), errors.Is(err, log.ErrCompacted):
 		code = connect.CodeOutOfRange

@@ -12,10 +12,10 @@ import (
 	"github.com/varve-net/varve/verdict"
 )
 
-// PartyHint returns the end of an error message about the first of some parties that does not exist. It suggests
+// PeerHint returns the end of an error message about the first of some parties that does not exist. It suggests
 // endpoints, workloads, nodes and services. It is "" if none has a similar name.
 // limit, which may be nil, has the namespaces whose names it may suggest.
-func PartyHint(view fsm.View, limit *tenant.Limit, parties ...peerref.Name) string {
+func PeerHint(view fsm.View, limit *tenant.Limit, parties ...peerref.Name) string {
 	for _, n := range parties {
 		p, err := n.Find(view)
 		_, isService := view.Service(p.Service)

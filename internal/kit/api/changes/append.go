@@ -185,8 +185,8 @@ func outcomeError(stream string, r log.Result) error {
 	}
 }
 
-// InForce waits until the kernel enforces a revision.
-func (wr *Writer) InForce(ctx context.Context, revision log.Revision) error {
+// Enforced waits until the kernel enforces a revision.
+func (wr *Writer) Enforced(ctx context.Context, revision log.Revision) error {
 	if err := wr.Projector.Wait(ctx, revision); err != nil {
 		return connect.NewError(connect.CodeUnavailable, fmt.Errorf("recorded at revision %d, but not in force in the kernel: %w", revision, err))
 	}

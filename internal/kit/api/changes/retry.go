@@ -69,7 +69,7 @@ func (wr *Writer) Delete(ctx context.Context, a Attempt, absent error, events ..
 		return 0, err
 	}
 	revision := NewestOf(results)
-	return revision, wr.InForce(ctx, revision)
+	return revision, wr.Enforced(ctx, revision)
 }
 
 // IsChosen reports whether the caller has chosen a request id. A client repeats its own only at once.

@@ -43,8 +43,8 @@ func ServiceVerdict(a *verdict.Answer) *varvev1.VerdictService {
 	return out
 }
 
-// VerdictParty converts one end of a connection. words is the caller's name for it.
-func VerdictParty(view fsm.View, words string, p verdict.Party) *varvev1.VerdictParty {
+// VerdictPeer converts one end of a connection. words is the caller's name for it.
+func VerdictPeer(view fsm.View, words string, p verdict.Party) *varvev1.VerdictParty {
 	out := &varvev1.VerdictParty{Name: words, Identity: p.Identity}
 	if p.Addr.IsValid() {
 		out.Address = p.Addr.String()

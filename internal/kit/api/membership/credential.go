@@ -23,11 +23,11 @@ import (
 
 // CredentialIssuer has the steps that tokens and certificates have in common.
 type CredentialIssuer struct {
-	Log       states.Source
-	Authority *trust.Authority // nil: this node does not vote
-	Members   *Node            // nil for an archive
-	Access    access.Authenticator
-	Writer    *changes.Writer
+	Log     states.Source
+	CA      *trust.Authority // nil: this node does not vote
+	Members *Node            // nil for an archive
+	Access  access.Authenticator
+	Writer  *changes.Writer
 }
 
 // CredentialKind is one of the two kinds of credentials that users list and revoke.
@@ -68,7 +68,7 @@ func (i *CredentialIssuer) Revoke(ctx context.Context, kind CredentialKind, id s
 
 // Check returns an error unless this node can issue certificates and tokens. what says what the caller wants.
 func (i *CredentialIssuer) Check(what string) error {
-	if i.Authority == nil {
+	if i.CA == nil {
 		return i.Access.NeedVoterError("this node does not vote, and cannot " + what)
 	}
 	if m := i.Members; m != nil && m.Admitter != nil {

@@ -98,7 +98,7 @@ type AddressOwners interface {
 	// PlanSpread returns, on the leader, the moves that would spread the addresses evenly.
 	PlanSpread() (*varvev1.PlanSpreadResponse, error)
 	// AnswerSpeaker checks and answers the question of another node's BGP speaker.
-	AnswerSpeaker(speakerlink.Question) (speakerlink.Answer, error)
+	AnswerSpeaker(speakerlink.Query) (speakerlink.Answer, error)
 }
 
 // PlanSpread returns the leader's plan. It fails on other nodes.

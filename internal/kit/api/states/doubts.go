@@ -17,8 +17,8 @@ import (
 type Qualified struct {
 	// Findings are what this server knows beside the log.
 	Findings []*finding.Finding
-	// Doubts are those of the findings and of the answer's assumptions that may reverse it.
-	Doubts []*finding.Finding
+	// Gaps are those of the findings and of the answer's assumptions that may reverse it.
+	Gaps []*finding.Finding
 }
 
 // Qualify says what kernels did otherwise than the log at the time of an answer, or what a recorder cannot know. Each question
@@ -40,7 +40,7 @@ func (r *Reader) Qualify(ctx context.Context, view fsm.View, a *verdict.Answer, 
 	if r.Lockdown(view, a, askedNS) != nil { // whatever else holds, it is denied
 		return q
 	}
-	q.Doubts = finding.Doubts(slices.Concat(q.Findings, a.Assumptions)...)
+	q.Gaps = finding.Doubts(slices.Concat(q.Findings, a.Assumptions)...)
 	return q
 }
 

@@ -17,10 +17,10 @@ import (
 )
 
 func (r *Reader) notInForce(a *verdict.Answer, askedNS int64) *finding.Finding {
-	if r.NotInForce == nil {
+	if r.NotEnforced == nil {
 		return nil
 	}
-	return nodesWords(r.NotInForce(a, askedNS))
+	return nodesWords(r.NotEnforced(a, askedNS))
 }
 
 // nodesWords returns nil for "".
@@ -33,8 +33,8 @@ func nodesWords(text string) *finding.Finding {
 
 func (r *Reader) isRecorder() bool { return r.Node == recorded.Node }
 
-// DoubtAbsence completes the error that a party did not exist, if the log may have lacked pods at that moment.
-func (r *Reader) DoubtAbsence(ctx context.Context, absent error, at past.Moment, ends peerref.Pair) error {
+// QualifyAbsence completes the error that a party did not exist, if the log may have lacked pods at that moment.
+func (r *Reader) QualifyAbsence(ctx context.Context, absent error, at past.Moment, ends peerref.Pair) error {
 	why := nodesWords(fallbacknote.UnknownPods(ctx, r.Past, r.Log.View(), at.Revision, at.AskedNS))
 	if r.isRecorder() {
 		why = MissedObjects(ctx, r.Past, at.Revision, at.AskedNS)

@@ -39,9 +39,9 @@ type Reader struct {
 	Log       Source
 	Past      *past.Past
 	Projector Projector
-	// NotInForce and LockedDown are those of feature.APIConfig.
-	NotInForce func(answer *verdict.Answer, askedNS int64) string
-	LockedDown func(e *fsm.Endpoint, direction policy.Direction, revision log.Revision, askedNS int64) bool
+	// NotEnforced and LockedDown are those of feature.APIConfig.
+	NotEnforced func(answer *verdict.Answer, askedNS int64) string
+	LockedDown  func(e *fsm.Endpoint, direction policy.Direction, revision log.Revision, askedNS int64) bool
 	// Current returns why this node may lack new events of its cluster. Reported returns the revision that each node has last
 	// told the leader. Both are nil without a cluster.
 	Current    func() error
@@ -121,7 +121,7 @@ func (r *Reader) WithTables(ctx context.Context, at string) (*State, verdict.Tab
 		}
 		return c, verdict.Projected(c.View), nil
 	}
-	r.AwaitInForce(ctx)
+	r.AwaitEnforced(ctx)
 	c := &State{reader: r, AskedNS: time.Now().UnixNano()}
 	var here *projections.Tables
 	err := r.Projector.Hold(ctx, func(v fsm.View, t *projections.Tables) error {
@@ -170,9 +170,9 @@ func (r *Reader) Digests(ctx context.Context, revision uint64, tables bool) (*va
 	return out, nil
 }
 
-// AwaitInForce waits a moment until the newest revision is in force. If that does not happen, one of the checks
+// AwaitEnforced waits a moment until the newest revision is in force. If that does not happen, one of the checks
 // reports it.
-func (r *Reader) AwaitInForce(ctx context.Context) {
+func (r *Reader) AwaitEnforced(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
 	_ = r.Projector.Wait(ctx, r.Log.View().Revision()) // the check "projection" reports it

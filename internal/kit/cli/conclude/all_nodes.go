@@ -56,7 +56,7 @@ func ReceiveAll[T any, M WithCoverage[T]](
 		}
 		lines := coverageChanges(last, c)
 		if last == nil {
-			lines = append(render.CoverageLines(out, c), Answer{Doubts: unseen.OfCoverage(c)}.Lines()...)
+			lines = append(render.CoverageLines(out, c), Answer{Gaps: unseen.OfCoverage(c)}.Lines()...)
 		}
 		for _, line := range lines {
 			fmt.Fprintln(out.Stderr, line)
@@ -70,7 +70,7 @@ func ReceiveAll[T any, M WithCoverage[T]](
 	if last == nil && ctx.Err() == nil {
 		return errors.New("the agent's answer has ended without saying which nodes it covers")
 	}
-	return Answer{Doubts: unseen.OfCoverage(last)}.Exit()
+	return Answer{Gaps: unseen.OfCoverage(last)}.Exit()
 }
 
 // coverageChanges says which nodes have failed, are back, have joined or have left.

@@ -23,13 +23,13 @@ import (
 type Answer struct {
 	// No says that the answer is no, by what varve has seen. Final says that it is no, whatever varve has not seen.
 	No, Final bool
-	Doubts    []*finding.Finding
+	Gaps      []*finding.Finding
 }
 
 // Exit returns the error that ends the command. The output has explained it.
 func (a Answer) Exit() error {
 	switch {
-	case len(a.Doubts) > 0 && !a.Final:
+	case len(a.Gaps) > 0 && !a.Final:
 		return &exit.Error{Code: exit.Incomplete}
 	case a.No || a.Final:
 		return exit.ErrNo
@@ -58,7 +58,7 @@ func (a Answer) Write(w io.Writer) {
 
 // Lines has a line for each of the first doubts.
 func (a Answer) Lines() (lines []string) {
-	for _, f := range a.Doubts {
+	for _, f := range a.Gaps {
 		// Without the full stop, a time at the end can be copied.
 		text := []rune(strings.TrimSuffix(human.Printable(f.Text), "."))
 		if len(text) > 1 && !unicode.IsUpper(text[1]) {
@@ -72,7 +72,7 @@ func (a Answer) Lines() (lines []string) {
 // JSON returns the doubts for a document that is no response of an agent. They look as they do in one.
 func (a Answer) JSON() ([]json.RawMessage, error) {
 	all := []json.RawMessage{}
-	for _, f := range a.Doubts {
+	for _, f := range a.Gaps {
 		doc, err := pbjson.MarshalWhole(f)
 		if err != nil {
 			return nil, err
@@ -84,5 +84,5 @@ func (a Answer) JSON() ([]json.RawMessage, error) {
 
 // Has reports whether a doubt is of one of some kinds.
 func (a Answer) Has(kinds ...string) bool {
-	return slices.ContainsFunc(a.Doubts, func(f *finding.Finding) bool { return slices.Contains(kinds, f.Kind) })
+	return slices.ContainsFunc(a.Gaps, func(f *finding.Finding) bool { return slices.Contains(kinds, f.Kind) })
 }

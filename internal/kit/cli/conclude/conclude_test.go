@@ -25,15 +25,15 @@ func TestADoubtIsNeverExitCode0(t *testing.T) {
 	}{
 		{Answer{}, exit.Yes},
 		{Answer{No: true}, exit.No},
-		{Answer{Doubts: doubts}, exit.Incomplete},
-		{Answer{No: true, Doubts: doubts}, exit.Incomplete},
-		{Answer{Final: true, Doubts: doubts}, exit.No},
+		{Answer{Gaps: doubts}, exit.Incomplete},
+		{Answer{No: true, Gaps: doubts}, exit.Incomplete},
+		{Answer{Final: true, Gaps: doubts}, exit.No},
 	} {
 		if got := codeOf(t, c.Answer); got != c.want {
 			t.Errorf("%v: got %d, want %d", c.Answer, got, c.want)
 		}
 	}
-	lines := Answer{Doubts: doubts}.Lines()
+	lines := Answer{Gaps: doubts}.Lines()
 	if len(lines) != 1 || !strings.HasPrefix(lines[0], "INCOMPLETE: node n2 does not answer: it is") || strings.Contains(lines[0], "\n") {
 		t.Errorf("got %q", lines)
 	}
