@@ -37,7 +37,7 @@ const (
 )
 
 func (a *agent) addSettings(l *setting.List, _ *node.Config) {
-	l.Under(setting.LoadBalancers)
+	l.AtEndOf(setting.LoadBalancers)
 	l.Add(&a.starter, "bgp-speaker", "", "who starts the program varve-bgp while the node has BGP: "+
 		"child (the agent) or external (another program, such as systemd) (default \"child\")")
 	l.Add(&a.passwordsDir, "bgp-passwords-dir", "",

@@ -18,7 +18,7 @@ func (Feature) Agent() node.Hooks {
 }
 
 func addSettings(l *setting.List, c *node.Config) {
-	l.Under(setting.CNI)
+	l.AtEndOf(setting.CNI)
 	l.Add(&c.AdoptBehind, "flannel-master-device", "",
 		"apply policy only to containers on this bridge of flannel, such as cni0 (default: all)").
 		Helm("flannel.masterDevice").

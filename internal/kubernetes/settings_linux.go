@@ -36,7 +36,7 @@ func (a *agent) addSettings(l *setting.List, c *node.Config) {
 	l.Value("bgpControlPlane.secretsNamespace.secrets", "[]", "the only Secrets there that nodes may read. Empty: all").
 		Schema(`items: {type: string, minLength: 1}`)
 
-	l.Under(setting.Flows)
+	l.AtEndOf(setting.Flows)
 	l.Add(&a.dropEvents, "hubble-drop-events", false, "with --kubernetes: give pods whose connections are "+
 		"dropped a Warning event with the cause; needs the RBAC rules of the Helm value hubble.dropEvents.enabled").
 		Helm("hubble.dropEvents.enabled").

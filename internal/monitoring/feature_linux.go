@@ -19,7 +19,7 @@ func (Feature) Agent() node.Hooks {
 }
 
 func addSettings(l *setting.List, c *node.Config) {
-	l.Under(setting.Flows)
+	l.AtEndOf(setting.Flows)
 	l.Add(&c.PrometheusServeAddr, "prometheus-serve-addr", "",
 		"TCP address of the agent's /metrics and /healthz, without authentication, such as 127.0.0.1:9962 (empty: none)").Recorder()
 	l.Value("prometheus.enabled", "false", "true: other machines can read /metrics, without authentication")

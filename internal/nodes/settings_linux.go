@@ -49,10 +49,10 @@ func (a *agent) addSettings(l *setting.List, c *node.Config) {
 		"time without a message from the leader after which voters elect another one; 100ms to 2s (default 450ms)").
 		ExtraConfig(setting.IsTimer)
 
-	l.Under(setting.Addresses)
+	l.AtEndOf(setting.Addresses)
 	l.Add(&a.nodeIPs, "node-ip", nil, "address of this host, repeatable (default those of its interfaces)").NoValue(setting.FromKubernetes)
 
-	l.Under(setting.Policy)
+	l.AtEndOf(setting.Policy)
 	l.Add(&c.KubeAPIServer, "kube-apiserver", false, "the Kubernetes API server runs on this host").NoValue(setting.FromKubernetes)
 }
 

@@ -43,13 +43,13 @@ func (a *agent) hostParts(n *node.Agent) []component.Component {
 }
 
 func (a *agent) addSettings(l *setting.List, c *node.Config) {
-	l.Under(setting.LoadBalancers)
+	l.AtEndOf(setting.Policy)
 	l.Add(&a.secretsDir, "policy-secrets-dir", "", "folder with a file NAMESPACE/NAME for each secret that an HTTP rule names "+
 		"(default: /etc/varve/secrets, or the Secrets of Kubernetes)").NoValue("Secrets have the values")
 	l.Value("policySecrets", "[]", "the Secrets that HTTP rules name, each as NAMESPACE/NAME. Every node may read them").
 		Schema(`items: {type: string, pattern: "^[-a-z0-9]+/[-.a-z0-9]+$"}`)
 
-	l.Under(setting.Flows)
+	l.AtEndOf(setting.Flows)
 	l.Add(new(string), dnsMetricsFlag, "",
 		"TCP address of /metrics and /healthz of the DNS proxy that the agent runs, without authentication, such as 127.0.0.1:9963 (empty: none)")
 

@@ -26,7 +26,7 @@ func (Feature) Agent() node.Hooks {
 type agent struct{ address, certFile, keyFile string }
 
 func (a *agent) addSettings(l *setting.List, _ *node.Config) {
-	l.Under(setting.Access)
+	l.AtEndOf(setting.Access)
 	l.Add(&a.address, "ui-serve-addr", "", "address and port where this node serves the web UI, such as 192.0.2.1:12000 (empty: nowhere)").
 		Recorder()
 	l.Add(&a.certFile, "ui-tls-cert-file", "", "PEM file with the TLS certificate of the web UI, "+

@@ -13,7 +13,7 @@ func (Feature) Agent() node.Hooks {
 }
 
 func addSettings(l *setting.List, c *node.Config) {
-	l.Under(setting.History)
+	l.AtEndOf(setting.History)
 	l.Add(&c.WitnessFile, "witness-file", "",
 		"also write signed heads of the log to this file, on another disk or machine; when the agent starts, it checks its log against them").
 		Recorder().File()

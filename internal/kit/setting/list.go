@@ -18,15 +18,19 @@ import (
 type List struct {
 	scratch cobra.Command // has the flags in the order in which they were added
 	heading Heading
+	late    bool
 	all     []*Setting
 }
 
 // Under puts the next settings under a heading.
-func (l *List) Under(h Heading) { l.heading = h }
+func (l *List) Under(h Heading) { l.heading, l.late = h, false }
+
+// AtEndOf is Under for a heading that is mainly about another feature.
+func (l *List) AtEndOf(h Heading) { l.heading, l.late = h, true }
 
 // All returns the settings in the order of the help.
 func (l *List) All() []*Setting {
-	return slices.SortedStableFunc(slices.Values(l.all), func(a, b *Setting) int { return cmp.Compare(a.Heading.place, b.Heading.place) })
+	return slices.SortedStableFunc(slices.Values(l.all), func(a, b *Setting) int { return cmp.Compare(a.place, b.place) })
 }
 
 // AddTo adds the flags to a command, in the order of the help.
@@ -41,7 +45,10 @@ func (l *List) AddTo(cmd *cobra.Command) {
 
 // Group describes the values of the chart below a path, and places them in values.yaml. What it needs, each of them needs.
 func (l *List) Group(path, comment string) Entry {
-	s := &Setting{Heading: l.heading, Path: path, Comment: comment}
+	s := &Setting{Heading: l.heading, Path: path, Comment: comment, place: 2 * l.heading.place}
+	if l.late {
+		s.place++
+	}
 	l.all = append(l.all, s)
 	return Entry{s}
 }

@@ -26,6 +26,7 @@ type Setting struct {
 	InRecorder bool
 
 	inExtraConfig bool
+	place         int // in the help
 }
 
 // Need is what must hold if a value differs from its default.
