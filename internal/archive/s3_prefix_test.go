@@ -1,4 +1,4 @@
-//go:build !unit
+//go:build linux && !unit
 
 package archive
 

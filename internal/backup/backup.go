@@ -1,3 +1,5 @@
+//go:build linux
+
 // Package backup notices at the start that the state directory is a restored backup, or was changed (docs/reference/restore.md).
 package backup
 

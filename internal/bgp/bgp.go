@@ -1,3 +1,5 @@
+//go:build linux
+
 // Package bgp is the agent's side of the node's BGP speaker. It sends the speaker what the log says and the kernel
 // serves, and keeps it running while the node has peers (ADR 89).
 package bgp

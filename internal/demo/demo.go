@@ -1,3 +1,5 @@
+//go:build linux
+
 // Package demo shows what varve does, with real packets. It checks every statement that it prints. It runs
 // the varve binary as an agent in a separate network namespace, uses only the public API, and cleans up at
 // the end.

@@ -1,3 +1,5 @@
+//go:build linux
+
 package demo
 
 import (
@@ -239,7 +241,8 @@ func (m *LANMachine) Start(args ...string) error {
 	}
 	m.args = args
 	all := append([]string{
-		"agent", "--config", config, "--state-dir", m.State(), "--socket", m.Socket(), "--bpf-root", filepath.Join(m.Dir, "bpf"), "--node-name", m.Name,
+		"agent", "--config", config, "--state-dir", m.State(), "--socket", m.Socket(), "--bpf-root", filepath.Join(m.Dir,
+			"bpf"), "--node-name", m.Name,
 	}, args...)
 	m.Agent, err = netns.StartWithEnv(m.NS, m.cluster.Env, m.binary(), all...)
 	return err
@@ -289,7 +292,8 @@ func (m *LANMachine) Ready(ctx context.Context) (*varvev1.StatusResponse, error)
 // Varve runs a varve command on the machine, and returns its output.
 func (m *LANMachine) Varve(ctx context.Context, args ...string) (string, error) {
 	cmd := m.NS.Command(ctx, m.binary(), args...)
-	cmd.Env = append(slices.DeleteFunc(os.Environ(), func(v string) bool { return strings.HasPrefix(v, "VARVE_") }), "VARVE_SOCKET="+m.Socket())
+	cmd.Env = append(slices.DeleteFunc(os.Environ(), func(v string) bool { return strings.HasPrefix(v, "VARVE_") }),
+		"VARVE_SOCKET="+m.Socket())
 	out, err := cmd.CombinedOutput()
 	if err != nil {
 		return string(out), fmt.Errorf("varve %s on %s: %w: %s", strings.Join(args, " "), m.Name, err, out)

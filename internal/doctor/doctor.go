@@ -1,3 +1,5 @@
+//go:build linux
+
 // Package doctor looks for what keeps varve from working on a machine. It only reads: it loads no module, binds
 // no port and writes no file. `varve doctor`, `varve status` and the bugtool use it.
 //

@@ -1,3 +1,5 @@
+//go:build linux
+
 // Package encryption sets up the kernel's IPsec according to the log and the key file, and announces in the log which
 // keys this node can receive.
 package encryption

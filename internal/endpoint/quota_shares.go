@@ -1,3 +1,5 @@
+//go:build linux
+
 package endpoint
 
 import (
@@ -126,7 +128,8 @@ func (o *QuotaWatcher) ofKernel(now time.Time) (all []datapath.Overuse) {
 		}
 		if name := o.nameOf(r.Endpoint); name != "" {
 			all = append(all, datapath.Overuse{
-				Endpoint: name, Resource: shareNames[r.Resource][r.Holder.Direction()], Uses: uint64(r.Uses), Limit: uint64(max(r.Limit, 1)), Refused: uint64(r.Times),
+				Endpoint: name, Resource: shareNames[r.Resource][r.Holder.Direction()], Uses: uint64(r.Uses), Limit: uint64(max(r.Limit,
+					1)), Refused: uint64(r.Times),
 			})
 		}
 	}
@@ -142,7 +145,8 @@ func (o *QuotaWatcher) take(now []datapath.Overuse) {
 	}
 	for _, u := range now {
 		if !before[use{u.Endpoint, u.Resource}] {
-			o.logger.Warn("a container has used up its share", "endpoint", u.Endpoint, "of", u.Resource, "uses", u.Uses, "limit", u.Limit, "refused", u.Refused)
+			o.logger.Warn("a container has used up its share", "endpoint", u.Endpoint, "of", u.Resource, "uses", u.Uses, "limit", u.Limit, "refused",
+				u.Refused)
 			o.publish(datapath.Event{Overuse: &u, SinceBoot: system.SinceBoot()})
 		}
 	}

@@ -1,3 +1,5 @@
+//go:build linux
+
 package endpoint
 
 import (
@@ -18,7 +20,8 @@ func (r *refusing) Refusals() []dataplane.Refusal {
 	if r.times == 0 {
 		return nil
 	}
-	return []dataplane.Refusal{{Refusal: bpf.Refusal{Holder: abi.HolderOf(7, abi.Egress), Resource: abi.ShareFlows, Uses: 9, Limit: 9, Times: r.times}, Endpoint: 3}}
+	return []dataplane.Refusal{{Refusal: bpf.Refusal{Holder: abi.HolderOf(7, abi.Egress), Resource: abi.ShareFlows, Uses: 9, Limit: 9,
+		Times: r.times}, Endpoint: 3}}
 }
 
 // TestOverusesOfTheKernel: an endpoint is named for a while after the kernel has refused it something.

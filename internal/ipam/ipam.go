@@ -1,3 +1,5 @@
+//go:build linux
+
 // Package ipam gets the ranges for a node's containers from the cluster's pools.
 package ipam
 

@@ -1,3 +1,5 @@
+//go:build linux
+
 // Package l2 is a node's side of L2 announcements (ADR 87). The log says which addresses the node owns, and the BPF
 // programs answer for them. This part tells the programs on which interfaces (plan.go), announces addresses to the
 // neighbours (announce.go), and silences nodes that still answer because their log is behind (claims.go).

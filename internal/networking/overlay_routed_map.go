@@ -1,3 +1,5 @@
+//go:build linux
+
 package networking
 
 // This file tells the BPF programs on which node each adopted container is that another network routes. A node

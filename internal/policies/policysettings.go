@@ -1,3 +1,5 @@
+//go:build linux
+
 package policies
 
 import (
@@ -103,7 +105,8 @@ func (k *PolicySettingsKeeper) Checks() []component.Check {
 	if view := k.Author.Log.View(); view.PolicySettings().Revision == 0 && k.inForce(view) {
 		return nil
 	}
-	return []component.Check{{Name: "policy-settings", Run: func(context.Context) (string, error) { return k.describe(k.Author.Log.View()), nil }}}
+	return []component.Check{{Name: "policy-settings",
+		Run: func(context.Context) (string, error) { return k.describe(k.Author.Log.View()), nil }}}
 }
 
 func (k *PolicySettingsKeeper) describe(view fsm.View) string {

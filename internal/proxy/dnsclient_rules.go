@@ -1,3 +1,5 @@
+//go:build linux
+
 package proxy
 
 import (
@@ -50,7 +52,8 @@ type dnsRules struct {
 
 // Update adds the new rules to the file, calls sync, which writes the tables to the kernel, and then removes
 // the old rules from the file. delta is the change that leads to tables.
-func (d *dnsRules) Update(ctx context.Context, view fsm.View, tables *projections.Tables, delta *projections.Delta, sync func() error) error {
+func (d *dnsRules) Update(ctx context.Context, view fsm.View, tables *projections.Tables, delta *projections.Delta,
+	sync func() error) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	endpoints := d.local.Of(view)
@@ -71,7 +74,8 @@ func (d *dnsRules) Update(ctx context.Context, view fsm.View, tables *projection
 // unchanged returns whether the tables after delta give the same rules as those in the file. Then the file need
 // not change.
 func (d *dnsRules) unchanged(endpoints []*fsm.Endpoint, delta *projections.Delta) bool {
-	if d.stale || d.builtFrom == nil || d.builtFrom != delta.From || delta.Questions.Len()+delta.Requests.Len()+delta.Learned.Len() > 0 || !slices.Equal(endpoints, d.endpoints) {
+	if d.stale || d.builtFrom == nil || d.builtFrom != delta.From || delta.Questions.Len()+delta.Requests.Len()+delta.Learned.Len() > 0 ||
+		!slices.Equal(endpoints, d.endpoints) {
 		return false
 	}
 	inFile := func(id uint32) (*link.Endpoint, bool) {

@@ -1,3 +1,5 @@
+//go:build linux
+
 package proxy
 
 import (
@@ -48,7 +50,8 @@ func (f *filter) matches(endpoint, name string) bool {
 }
 
 // ListNames implements varvev1connect.FQDNServiceHandler.
-func (s service) ListNames(_ context.Context, r *connect.Request[varvev1.ListNamesRequest]) (*connect.Response[varvev1.ListNamesResponse], error) {
+func (s service) ListNames(_ context.Context, r *connect.Request[varvev1.ListNamesRequest]) (*connect.Response[varvev1.ListNamesResponse],
+	error) {
 	f, err := newFilter(r.Msg.GetEndpoint(), r.Msg.GetPattern())
 	if err != nil {
 		return nil, err
@@ -79,7 +82,8 @@ func (s service) ListNames(_ context.Context, r *connect.Request[varvev1.ListNam
 var verdicts = map[string]bool{"": true, "allowed": true, "denied": true, "malformed": true}
 
 // ReadQuestions implements varvev1connect.FQDNServiceHandler.
-func (s service) ReadQuestions(ctx context.Context, r *connect.Request[varvev1.ReadQuestionsRequest], out *connect.ServerStream[varvev1.Question]) error {
+func (s service) ReadQuestions(ctx context.Context, r *connect.Request[varvev1.ReadQuestionsRequest],
+	out *connect.ServerStream[varvev1.Question]) error {
 	f, err := newFilter(r.Msg.GetEndpoint(), r.Msg.GetPattern())
 	if err != nil {
 		return err
@@ -103,7 +107,8 @@ func (s service) ReadQuestions(ctx context.Context, r *connect.Request[varvev1.R
 // stream sends the wanted entries of a log: those after since, but only the last ones if last is not 0, and
 // new ones if follow is set. It first calls send with nil, to send the header, so that a follower knows that
 // the stream is active.
-func stream(ctx context.Context, log *dns.Log, since time.Time, last int, follow bool, wanted func(*dns.Entry) bool, send func(*dns.Entry) error) error {
+func stream(ctx context.Context, log *dns.Log, since time.Time, last int, follow bool, wanted func(*dns.Entry) bool,
+	send func(*dns.Entry) error) error {
 	if err := send(nil); err != nil {
 		return err
 	}

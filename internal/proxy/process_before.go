@@ -1,3 +1,5 @@
+//go:build linux
+
 package proxy
 
 import (
@@ -74,7 +76,8 @@ func findOldProxy(ctx context.Context, cfg *ProcessConfig) (*oldProxy, error) {
 	case err != nil && wait.Err() == nil:
 		return nil, fmt.Errorf("socket %s: process %d uses it, and is not a DNS proxy; choose another --dns-socket: %w", cfg.Socket, pid, err)
 	case err == nil && (s.Cluster != cfg.Cluster || s.Node != cfg.Node):
-		return nil, fmt.Errorf("socket %s: the DNS proxy of node %s/%s, process %d, uses it; choose another --dns-socket", cfg.Socket, s.Cluster, s.Node, pid)
+		return nil, fmt.Errorf("socket %s: the DNS proxy of node %s/%s, process %d, uses it; choose another --dns-socket", cfg.Socket, s.Cluster,
+			s.Node, pid)
 	}
 	return b, nil
 }

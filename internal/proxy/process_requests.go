@@ -1,3 +1,5 @@
+//go:build linux
+
 package proxy
 
 import (
@@ -20,7 +22,8 @@ type requestService struct{ log *dns.Log }
 var _ varvev1connect.HTTPServiceHandler = requestService{}
 
 // ReadRequests implements varvev1connect.HTTPServiceHandler.
-func (s requestService) ReadRequests(ctx context.Context, r *connect.Request[varvev1.ReadRequestsRequest], out *connect.ServerStream[varvev1.HTTPRequest]) error {
+func (s requestService) ReadRequests(ctx context.Context, r *connect.Request[varvev1.ReadRequestsRequest],
+	out *connect.ServerStream[varvev1.HTTPRequest]) error {
 	q := r.Msg
 	if v := q.GetVerdict(); !verdicts[v] && v != "audited" {
 		return connect.NewError(connect.CodeInvalidArgument, fmt.Errorf("verdict: %q is not one of allowed, denied, audited, malformed", v))
