@@ -174,7 +174,7 @@ test-programs: deps-go
 	if grep -qE '/test/(cluster|releases)' <<<"$$packages"; then $(if $(GATE_ONLY),true,$(FAST) $(GO) run ./hack/releases); fi; \
 	if grep -qE '/test/cluster|/internal/archive' <<<"$$packages"; then $(MAKE) -s $(RCLONE)/rclone; fi; \
 	if grep -q /test/cluster <<<"$$packages"; then $(if $(GATE_ONLY),true,$(if $(MICROMAMBA),$(MAKE) -s $(dir $(TRAEFIK))gateway-api,true)); fi; \
-	if grep -qE '/cmd/varve/cli|/cmd/varve/internal/manifest|/internal/gitops|/internal/kit/filetree|/internal/kubernetes' <<<"$$packages"; then $(MAKE) -s $(HELM)/helm; fi; \
+	if grep -qE '/cmd/varve/cli|/cmd/varve/internal/manifest|/internal/gitops|/internal/kubernetes' <<<"$$packages"; then $(MAKE) -s $(HELM)/helm; fi; \
 	if grep -q /test/dist <<<"$$packages"; then $(if $(GATE_ONLY),true,hack/deps.sh publish && $(MAKE) -s $(HELM)/helm); fi; \
 	if grep -qE '/test/(bgp|matrix)' <<<"$$packages"; then $(FAST) $(GO) build -buildvcs=false -ldflags -w -o $(BIN)/test/varve-bgp ./cmd/varve-bgp; fi; \
 	if grep -q /test/cluster <<<"$$packages"; then $(if $(GATE_ONLY),true,$(if $(MICROMAMBA),$(MAKE) -s $(PROMETHEUS)/prometheus,true)); fi; \

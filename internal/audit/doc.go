@@ -11,14 +11,14 @@
 //
 // Each step uses only the results of those before it (ADR 145).
 //
-//  1. Query. auditcmd/audit_why.go sends the words to internal/audit/api_why.go, which parses each end once into a party.Name.
-//  2. Facts. Investigate gets the verdict (verdict.Reach), its last change (search.go), the flows and probes (evidence), the causes and
+//  1. Query. auditcmd/audit_why.go sends the words to api_why.go, which parses each end once into a peerref.Name.
+//  2. Facts. Investigate gets the verdict (verdict.Reach), its last change (search.go), the flows and probes (evidence*.go), the causes and
 //     remedies (diagnosis.go, remedy.go), and the nearest miss (verdict/nearest.go). Each gives findings: a kind with fields, and no
 //     sentence.
-//  3. Rank. The answer*.go adds the findings for the first line, the causes and the remedies. finding.Rank orders all, and chooses
+//  3. Rank. answer*.go adds the findings for the first line, the causes and the remedies. finding.Rank orders all, and chooses
 //     those of the short answer. For a team, internal/login/redact/finding.go takes out foreign fields, and this step runs again.
 //  4. Text. verdict/finding has one sentence for each kind, and finding.Lines lays them out for the CLI. The web UI and the events of
-//     pods (dropevents) show the same sentences.
+//     pods (dropevents*.go) show the same sentences.
 //
 // If varve cannot see something, the response says so, and internal/kit/cli/conclude makes the exit code from that (ADR 146).
 package audit

@@ -16,7 +16,7 @@
 // # A dropped packet
 //
 // Every drop goes through drop() in bpf/include/report/event.h. It counts the packet by reason, and puts an event into the ring buffer.
-// dataplane/events.go reads the event, and the explain*.go adds workloads, rule and revision. internal/proxy hands it to
+// dataplane/events.go reads the event, and explain*.go adds workloads, rule and revision. internal/proxy hands it to
 // `varve monitor` and to the flow record, from which `varve observe`, Hubble and the web UI read. It does the same with the proxy's
 // logs of requests and DNS queries (ADR 83). internal/hubble counts all these flows, if that is switched on.
 package flows

@@ -6,5 +6,6 @@
 // A unit is a folder with a kustomization, or the plain files of a folder. A unit with all that it leads to is a
 // root. A unit that another root includes, such as a base, is not read by itself.
 //
-// The package charts runs helm for it.
+// The package charts runs helm for it. When somebody applies a folder, applyplan*.go compares it with the state, and
+// internal/kit/api/changes appends the change as for a restore (ADR 139).
 package gitops

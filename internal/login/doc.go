@@ -6,6 +6,6 @@
 //
 // The secret is then a bearer token for [Lifetime], counted from step 1. The client repeats all steps while it runs.
 //
-// A team gets a tenant.Limit, and the package redact builds its responses. internal/audit asks in the same way for the
+// A team gets a tenant.Limit, and package redact builds its responses. internal/audit asks in the same way for the
 // events of pods.
 package login

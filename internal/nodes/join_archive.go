@@ -122,7 +122,8 @@ func (s *start) readArchive(ctx context.Context, a *archive.Archive) (none archi
 func (s *start) awaitEndOfCluster(ctx context.Context, a *archive.Archive) error {
 	mark := filepath.Join(s.StateDir, archiveInUseFile)
 	refusal := fmt.Errorf("%w: archive: %s %w; to join it, give --join and --token, which `varve token create` prints there; "+
-		"for a new cluster, give another --archive; if all its machines are gone by now, delete %s", component.ErrConfig, a, archive.ErrInUse, mark)
+		"for a new cluster, give another --archive; if all its machines are gone by now, delete %s",
+		component.ErrConfig, a, archive.ErrInUse, mark)
 	if seen, _ := os.ReadFile(mark); string(seen) == a.String() { // without the file, the archive tells
 		return refusal
 	}

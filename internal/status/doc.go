@@ -1,4 +1,3 @@
-// Package status is the feature that reports a node's health. agentapi and statuscmd have the API and the command.
-// internal/kit/probe sends traffic through the node's proxies and services, and reach to other nodes. The checks come from the
-// parts of all features.
+// Package status reports a node's health, and probes other nodes. internal/kit/probe sends traffic through the node's proxies and
+// services. The checks come from the components of all features.
 package status

@@ -52,7 +52,7 @@ func (o *Owners) Reaches(ctx context.Context, address string) bool {
 	return o.probe(ctx, address, probeRounds-1) // the leader has begun one round earlier
 }
 
-// Finish implements [part.Finisher]. It hands the addresses over, unless the agent only restarts. Routes stay.
+// Finish implements [component.Finisher]. It hands the addresses over, unless the agent only restarts. Routes stay.
 func (o *Owners) Finish(ctx context.Context) {
 	if _, own, _ := o.Count(); own == 0 {
 		return
