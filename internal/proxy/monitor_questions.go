@@ -82,7 +82,7 @@ func (q *questions) follow(ctx context.Context) {
 	}
 }
 
-// questionLine has parts of a line of the log. The proxy writes its fields in the order of [dnsproxy.Entry].
+// questionLine has parts of a line of the log. The proxy writes its fields in the order of [].
 type questionLine struct {
 	time, client []byte
 	clientPort   int
