@@ -59,7 +59,7 @@ func (n agent) enforce(ctx context.Context, h host, j journal) (*enforcer, error
 		return nil, err
 	}
 	n.env.Loop, n.env.State, n.env.Containers = e.loop, e.state, e.endpoints.Local
-	n.env.Provide(e.endpoints, e.foreign, e.dns, h.mtu)
+	n.env.Provide(e.endpoints, e.foreign, e.dns)
 	n.parts.Add(e.loop, e.grower, n.shipFacts(e))
 	if err := n.parts.Start(ctx, n.featureParts(hostStep)...); err != nil {
 		return nil, err
@@ -119,7 +119,7 @@ func (n agent) newEnforcer(h host, j journal) (e *enforcer, err error) {
 		},
 	})
 	e.grower.Loop = e.loop
-	e.foreign = n.foreignAddresses(e)
+	e.foreign = ipam.NewForeign(n.env)
 	c := endpoint.Config{
 		Cluster:          n.Cluster,
 		Node:             n.Node,

@@ -83,6 +83,7 @@ func (n agent) callFeatures(ctx context.Context, step func(node.Steps) func(cont
 	return nil
 }
 
+func kernelStep(s node.Steps) func(context.Context, *node.Agent) error  { return s.Kernel }
 func journalStep(s node.Steps) func(*node.Agent) []component.Component  { return s.Journal }
 func hostStep(s node.Steps) func(*node.Agent) []component.Component     { return s.Host }
 func observeStep(s node.Steps) func(context.Context, *node.Agent) error { return s.Observe }

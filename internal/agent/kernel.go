@@ -2,14 +2,12 @@ package agent
 
 import (
 	"context"
-	"fmt"
 	"maps"
 	"path/filepath"
 	"time"
 
 	"github.com/varve-net/varve/bpf"
 	"github.com/varve-net/varve/cluster"
-	"github.com/varve-net/varve/cluster/upgrade"
 	"github.com/varve-net/varve/dataplane"
 	"github.com/varve-net/varve/internal/agent/gc"
 	"github.com/varve-net/varve/internal/backup"
@@ -63,7 +61,6 @@ type host struct {
 	kernel *dataplane.Dataplane
 	mtu    *endpoint.MTU // of containers
 	tunnel *networking.Overlay
-	setup  *networking.Host
 }
 
 // openKernel takes the kernel over from an earlier agent, and sets up the host.
@@ -73,8 +70,8 @@ func (n agent) openKernel(ctx context.Context, loaded func() (*dataplane.Datapla
 	if err != nil {
 		return h, err
 	}
-	prx := proxy.ClientConfig{StateDir: n.StateDir, Socket: n.DNSSocket, Child: n.DNSProxy == node.DNSProxyChild, Logger: n.Logger}
-	if err := proxy.TakeOver(ctx, h.kernel, prx); err != nil {
+	client := proxy.ClientConfig{StateDir: n.StateDir, Socket: n.DNSSocket, Child: n.DNSProxy == node.DNSProxyChild, Logger: n.Logger}
+	if err := proxy.TakeOver(ctx, h.kernel, client); err != nil {
 		return h, err
 	}
 	n.parts.OnClose(func() error { n.met.NotReady("the agent is stopping"); return nil }) // runs before the scraped parts close
@@ -82,47 +79,11 @@ func (n agent) openKernel(ctx context.Context, loaded func() (*dataplane.Datapla
 		n.Logger.Warn("the pins are in a mount namespace of this process's own, as `ip netns exec` makes one: when its last process ends, "+
 			"containers lose network and policy; start the agent with `nsenter --net=/run/netns/NAME varve agent` instead", "bpf_root", n.BPFRoot)
 	}
-	if err := h.kernel.CheckBigTCP(n.IPv4BigTCP); err != nil {
-		return h, fmt.Errorf("%w: enable-ipv4-big-tcp: %w", ErrConfig, err)
-	}
-	h.mtu = endpoint.NewMTU(0) // the first round finds it
-	wantMTU := n.MTU
-	if n.FindMTU {
-		wantMTU = 0
-	}
-	h.tunnel, err = networking.OpenOverlay(networking.OverlayConfig{ // before the host's rules change
-		Node: n.Node, TunnelPort: n.TunnelPort, IPv4Range: n.IPv4Range, IPv6Range: n.IPv6Range,
-		Native: n.Native, DirectRoutes: n.DirectRoutes, IPv4NativeRouting: n.IPv4NativeRouting, IPv6NativeRouting: n.IPv6NativeRouting,
-		Encrypted: n.Encryption != nil, IPVLAN: n.IPVLANMaster != "",
-		MTU: h.mtu, WantMTU: wantMTU, Kernel: h.kernel, Logger: n.Logger,
-	}, n.log.View())
-	if err != nil {
+	n.env.Kernel = h.kernel
+	if err := n.callFeatures(ctx, kernelStep); err != nil {
 		return h, err
 	}
-	h.setup, err = networking.OpenHost(ctx, networking.HostConfig{
-		Node:              n.Node,
-		IPv4Range:         n.IPv4Range,
-		IPv6Range:         n.IPv6Range,
-		IPv4Masquerade:    n.IPv4Masquerade,
-		IPv6Masquerade:    n.IPv6Masquerade,
-		IPv4NativeRouting: n.IPv4NativeRouting,
-		IPv6NativeRouting: n.IPv6NativeRouting,
-		DNSProxy:          n.DNSProxy != node.DNSProxyOff,
-		LeaveHostFirewall: n.LeaveHostFirewall,
-		Encrypted:         n.Encryption != nil,
-		Translates:        n.Services != nil,
-		ClusterPort:       n.clusterPort(),
-		TunnelPort:        uint16(n.TunnelPort),
-		Kernel:            h.kernel,
-		HostRecord:        node.HostRecord(n.StateDir),
-		TrialPath:         filepath.Join(n.StateDir, networking.TrialFile),
-		Upgraded:          func() bool { return !upgrade.Of(n.log.View(), n.Version).Unfinished },
-		Logger:            n.Logger,
-	}, n.log.View())
-	if err != nil {
-		return h, err
-	}
-	n.parts.Add(h.setup, h.tunnel)
+	h.mtu, h.tunnel = n.env.Use[*endpoint.MTU](), n.env.Use[*networking.Overlay]()
 	n.met.Bootstrapped(phaseBPF, time.Since(n.began))
 	return h, nil
 }
@@ -174,7 +135,7 @@ func (n agent) openJournal(ctx context.Context, h host) (j journal, err error) {
 	if err := nodes.RestoreEndpointsAfterJoin(ctx, n.StateDir, n.epoch, j.facts, n.Logger); err != nil {
 		return j, err
 	}
-	n.env.Kernel, n.env.Facts, n.env.Announcer = h.kernel, j.facts, j.announcer
+	n.env.Facts, n.env.Announcer = j.facts, j.announcer
 	n.env.Provide(j.keys)
 	n.parts.Add(j.announcer)
 	return j, n.parts.Start(ctx, n.featureParts(journalStep)...)

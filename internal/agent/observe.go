@@ -34,13 +34,12 @@ func (n agent) observe(ctx context.Context, e *enforcer) (_ *observers, err erro
 	if err != nil {
 		return nil, err
 	}
-	e.setup.Flows = o.flows
-	var prx link.Proxy
+	var remote link.Proxy
 	var proxyDir string
 	var repairNames func(context.Context) (int, []datapath.Difference, error)
 	if e.dns != nil {
 		o.names = e.dns.Names(e.loop.Current)
-		prx, proxyDir, repairNames = e.dns.Proxy(), proxy.ClientDir(n.StateDir), o.names.Repair
+		remote, proxyDir, repairNames = e.dns.Proxy(), proxy.ClientDir(n.StateDir), o.names.Repair
 	}
 	o.events = proxy.NewMonitor(proxy.MonitorConfig{
 		Node:     n.Node,
@@ -55,7 +54,7 @@ func (n agent) observe(ctx context.Context, e *enforcer) (_ *observers, err erro
 		Logger:   n.Logger,
 	})
 	o.shares = endpoint.NewQuotaWatcher(endpoint.QuotaConfig{
-		Kernel: e.kernel, Endpoints: e.endpoints, Proxy: proxy.Overuses(prx), Publish: o.events.Publish, Logger: n.Logger,
+		Kernel: e.kernel, Endpoints: e.endpoints, Proxy: proxy.Overuses(remote), Publish: o.events.Publish, Logger: n.Logger,
 	})
 	o.drift = &reconcile.DriftWatcher{
 		Kernel: e.kernel, Endpoints: e.endpoints, Parts: n.parts, Every: n.DriftInterval, Current: e.loop.Current, Names: repairNames,

@@ -36,7 +36,8 @@ func (m machine) readOwnRecord(ctx context.Context, network *network, r trustedR
 	if recorded, ok := self.In(view, m.id); ok {
 		n.TakeRecord(recorded, m.undescribed)
 	}
-	n.IPv4Range, n.IPv6Range = m.usableRange(view, m.IPv4Range), m.usableRange(view, m.IPv6Range)
+	n.IPv4Range = ipam.UsableRange(&m.Config, m.fixedRanges, view, m.IPv4Range)
+	n.IPv6Range = ipam.UsableRange(&m.Config, m.fixedRanges, view, m.IPv6Range)
 	if m.EnableIPv4 && !n.IPv4Range.IsValid() {
 		n.IPv4Range, err = m.ranges(r.log).First(ctx, view.Settings().IPv4Pool)
 	}

@@ -5,10 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"os"
 	"path/filepath"
-	"strings"
-	"sync/atomic"
 	"time"
 
 	"github.com/varve-net/varve/cluster"
@@ -16,26 +13,15 @@ import (
 	"github.com/varve-net/varve/fsm/recorded"
 	"github.com/varve-net/varve/internal/agent/apisocket"
 	"github.com/varve-net/varve/internal/agent/gc"
-	"github.com/varve-net/varve/internal/flows"
 	"github.com/varve-net/varve/internal/kit/component"
 	"github.com/varve-net/varve/internal/kit/node"
-	"github.com/varve-net/varve/internal/kit/orchestrator"
 	"github.com/varve-net/varve/internal/kit/self"
 	"github.com/varve-net/varve/internal/nodes"
 	"github.com/varve-net/varve/internal/policies"
 	"github.com/varve-net/varve/internal/recorder"
-	"github.com/varve-net/varve/internal/recorder/intake"
 	"github.com/varve-net/varve/internal/witnesses"
 	"github.com/varve-net/varve/projections"
 )
-
-// Recording has the settings that only a recorder has.
-type Recording struct {
-	Source orchestrator.Recorder
-	Hubble intake.Address
-	// HubbleFiles have the output of `hubble observe -o jsonpb`.
-	HubbleFiles []string
-}
 
 // How long the API waits for the cluster's objects: at the first start, and at later ones.
 const (
@@ -45,10 +31,10 @@ const (
 
 // Record runs a recorder until ctx ends: the log, its audits and the API of a cluster whose network is not varve
 // (ADR 137). It needs no rights on its machine. Of cfg, it uses what concerns the log, the flow record and the API.
-func Record(ctx context.Context, cfg node.Config, r Recording) (err error) {
+func Record(ctx context.Context, cfg node.Config, r recorder.Sources) (err error) {
 	cfg.Node, cfg.BPFRoot = recorded.Node, filepath.Join(cfg.StateDir, "no-pins")
 	cfg.EnableIPv4, cfg.EnableIPv6 = true, false
-	if err := errors.Join(cfg.Normalize(), checkRecorder(&cfg, r.Hubble, r.HubbleFiles)); err != nil {
+	if err := errors.Join(cfg.Normalize(), r.Check(&cfg)); err != nil {
 		return err
 	}
 	follower := &recorder.Follower{Source: r.Source, StateDir: cfg.StateDir, Logger: cfg.Logger}
@@ -120,19 +106,19 @@ func (s start) openRecordersLog(ctx context.Context, cfg node.Config) (n agent, 
 }
 
 // record adds the remaining parts of a recorder, and runs all.
-func (n agent) record(ctx context.Context, listener net.Listener, follower *recorder.Follower, r Recording) error {
+func (n agent) record(ctx context.Context, listener net.Listener, follower *recorder.Follower, r recorder.Sources) error {
 	own, err := n.announceRecorder(ctx)
 	if err != nil {
 		return err
 	}
-	o := &observers{heads: &witnesses.Signer{SigningKeys: own.Keys, Sync: n.log.History().SyncTo, Witnesses: n.witnesses,
-		Announce: own.Announce}}
+	o := new(observers)
+	o.heads = &witnesses.Signer{SigningKeys: own.Keys, Sync: n.log.History().SyncTo, Witnesses: n.witnesses, Announce: own.Announce}
 	o.heads.Hold = func(_ context.Context, fn func(fsm.View, *projections.Tables) error) error {
 		return fn(n.log.View(), nil)
 	}
 	n.parts.Add(o.heads)
 	written := make(chan struct{})
-	o.flows, err = n.takeFlows(follower, r, written)
+	o.flows, err = r.TakeFlows(n.env, follower, n.flowsConfig(), written)
 	if err != nil {
 		return err
 	}
@@ -186,80 +172,4 @@ func (n agent) announceRecorder(ctx context.Context) (own recorder.Node, err err
 	}
 	own.Keys = witnesses.OpenKeys(n.StateDir, n.id, n.Logger)
 	return own, own.Announce(ctx)
-}
-
-// takeFlows opens the flow record, and adds the part that fills it. It closes written after the last flows are written.
-func (n agent) takeFlows(follower *recorder.Follower, r Recording, written chan<- struct{}) (*flows.Store, error) {
-	if n.FlowStoreMaxBytes == 0 {
-		return nil, nil
-	}
-	relay := &intake.Relay{Address: r.Hubble, Log: n.log, Cluster: n.Cluster, Logger: n.Logger}
-	relay.MeshName = func() string {
-		d, _ := follower.Source.CNIProfile() // the check reports it
-		return d.Cluster
-	}
-	config := n.flowsConfig()
-	config.Lost, config.Blind = relay.Lost, relay.Blind
-	store, err := flows.Open(config)
-	if err != nil {
-		return nil, err
-	}
-	n.parts.OnClose(store.Close)
-	relay.Store = store
-	var files atomic.Pointer[string]
-	n.parts.Add(component.Func(func(ctx context.Context) error {
-		defer close(written)
-		if len(r.HubbleFiles) > 0 {
-			follower.AwaitCurrent(ctx, true)
-			reader := &intake.Files{Log: n.log, Cluster: n.Cluster, Past: n.past, Store: store, Marks: filepath.Join(n.StateDir, "flow-files")}
-			reader.MeshName = relay.MeshName
-			reports, err := reader.Read(ctx, r.HubbleFiles)
-			if err != nil && ctx.Err() == nil {
-				return err
-			}
-			files.Store(new(strings.Join(reports, ". ")))
-			n.Logger.Info("the files of flows are read", "result", *files.Load())
-		}
-		last, stop := context.WithCancel(context.WithoutCancel(ctx))
-		go func() {
-			defer stop()
-			if r.Hubble.Server != "" {
-				relay.Run(ctx)
-			}
-			<-ctx.Done()
-		}()
-		store.Run(last)
-		return nil
-	}))
-	n.parts.Add(component.If(r.Hubble.Server != "", component.Status("hubble", relay.Check)))
-	n.parts.Add(component.If(len(r.HubbleFiles) > 0, component.Status("files", func(context.Context) (string, error) {
-		if files.Load() == nil {
-			return "", errors.New("the files of flows are not read yet")
-		}
-		return *files.Load(), nil
-	})))
-	return store, nil
-}
-
-// checkRecorder refuses settings with which a recorder cannot work. It gets flows from hubble, and from files.
-func checkRecorder(c *node.Config, hubble intake.Address, files []string) error {
-	err := hubble.Check()
-	for _, path := range files {
-		if info, failed := os.Stat(path); failed != nil || info.IsDir() {
-			err = errors.Join(err, fmt.Errorf("hubble-file: %s is no file; write one with `hubble observe -o jsonpb`", path))
-		}
-	}
-	if c.FlowStoreMaxBytes == 0 && (hubble.Server != "" || len(files) > 0) {
-		err = errors.Join(err, errors.New("flow-store-max-bytes: 0 records no flows; leave it out, or give no Hubble"))
-	}
-	if c.DropEvents != nil && hubble.Server == "" {
-		err = errors.Join(err, errors.New("hubble-drop-events: the recorder sees no drops; also give hubble"))
-	}
-	if id, failed := cluster.LoadIdentity(c.StateDir); failed == nil && id.Node != recorded.Node {
-		err = errors.Join(err, fmt.Errorf("state-dir: %s belongs to the agent of node %s; give another one", c.StateDir, id.Node))
-	}
-	if err != nil {
-		return fmt.Errorf("%w: %w", component.ErrConfig, err)
-	}
-	return nil
 }

@@ -21,7 +21,7 @@ func (Feature) Agent() node.Hooks {
 		Check:    checkSettings,
 		Metrics:  func(m *metrics.Metrics) { m.Declare(descNATPorts) },
 		Scrape:   scrape,
-		Steps:    node.Steps{Fill: a.fill, Host: hostParts},
+		Steps:    node.Steps{Fill: a.fill, Kernel: open, Host: hostParts, Observe: useFlows},
 	}
 }
 

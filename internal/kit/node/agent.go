@@ -51,8 +51,10 @@ type Agent struct {
 	Port         *port.Port // nil: no other node can reach this one
 	ClusterPort  uint16     // the number of Port; 0: none
 
+	// Kernel is set from [Steps.Kernel] on, except in a recorder.
+	Kernel *dataplane.Dataplane
+
 	// These are set from [Steps.Journal] on, except in a recorder.
-	Kernel    *dataplane.Dataplane
 	Facts     *cluster.Facts
 	Announcer *self.Announcer
 

@@ -32,7 +32,7 @@ type Hooks struct {
 
 	// Steps are those in an agent.
 	Steps
-	// Recorder has the steps in `varve recorder`, which has no kernel. It does not call Journal and Host.
+	// Recorder has the steps in `varve recorder`, which has no kernel. It does not call Kernel, Journal and Host.
 	Recorder Steps
 }
 
@@ -41,6 +41,8 @@ type Hooks struct {
 type Steps struct {
 	// Fill derives settings from the flags. Its error names the flag.
 	Fill func(*Config, *pflag.FlagSet) error
+	// Kernel sets up the host, after the programs are loaded and before the node announces itself.
+	Kernel func(context.Context, *Agent) error
 	// Journal returns parts that start as soon as the node can append.
 	Journal func(*Agent) []component.Component
 	// Host returns parts that start before the first round, and follow each round in the order of the list.

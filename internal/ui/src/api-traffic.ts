@@ -29,7 +29,7 @@ export interface Way {
   refusal?: Refusal; // set if a proxy has refused something on the open connection
 }
 
-/** Sketch and Plan are LayoutGraph and  of the Go package internal/ui. */
+/** Sketch and Plan are LayoutGraph and Layout of the Go package internal/ui. */
 export interface Sketch {
   boxes: { group: string; height: number }[];
   lines: { from: number; to: number }[];

@@ -9,17 +9,17 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"github.com/varve-net/varve/internal/agent"
 	"github.com/varve-net/varve/internal/kit/node"
 	"github.com/varve-net/varve/internal/kit/setting"
 	"github.com/varve-net/varve/internal/kubernetes"
+	"github.com/varve-net/varve/internal/recorder"
 	"github.com/varve-net/varve/internal/x/socket"
 )
 
 // Recorder are the settings of `varve recorder`.
 type Recorder struct {
 	Config    node.Config
-	Recording agent.Recording
+	Recording recorder.Sources
 
 	shared                  Agent
 	kubeconfig, kubeContext string
