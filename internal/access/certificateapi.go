@@ -22,7 +22,7 @@ import (
 
 // This file implements CertificateService, which issues and revokes users' certificates.
 
-// CertificateService implements CertificateService.
+// CertificateService has the handlers of varve.v1.CertificateService.
 type CertificateService struct {
 	Authority *trust.Authority // nil: this node does not vote
 	States    *states.Reader

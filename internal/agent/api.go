@@ -78,7 +78,8 @@ func (n agent) serverConfig(ctx context.Context, listener net.Listener, o *obser
 		Version: n.Version, Cluster: n.Cluster, Node: n.Node, ServerID: n.id.ServerID, PID: os.Getpid(), StartedUnixNS: n.began.UnixNano(),
 		ReplayedEvents: n.log.Replayed(), ReplayNS: int64(n.replayed), BootstrapNS: int64(time.Since(n.began)),
 	}
-	cfg.Cluster, cfg.Node, cfg.Worker, cfg.TunnelPort = n.Cluster, n.Node, n.Worker, n.TunnelPort
+	cfg.Cluster, cfg.Node = n.Cluster, n.Node
+	cfg.Worker, cfg.TunnelPort = n.Worker, n.TunnelPort
 	cfg.Past, cfg.Admit, cfg.Logger = n.past, upgrade.Admit, n.Logger
 	cfg.Members, cfg.CA = c.Membership, c.Admitter.Authority
 	cfg.Voters, cfg.OtherNodes = n.peers.Addresses, n.otherNodes

@@ -20,8 +20,8 @@ import (
 
 // The code in api*.go implements AuditService, which answers questions about the past.
 
-// AuditService implements AuditService. Package audit finds the answers.
-type AuditService struct {
+// APIService implements AuditService.
+type APIService struct {
 	Node          string
 	TunnelPort    int
 	Log           states.Source
@@ -38,7 +38,7 @@ type AuditService struct {
 var kindsWithField = []string{"namespace", "node", "identity", "endpoint", "policy", "name"}
 
 // At implements AuditService.
-func (s *AuditService) At(
+func (s *APIService) At(
 	ctx context.Context, req *connect.Request[varvev1.AuditAtRequest],
 ) (*connect.Response[varvev1.AuditAtResponse], error) {
 	c, err := s.States.At(ctx, cmp.Or(req.Msg.At, "now"))
@@ -77,7 +77,7 @@ func (s *AuditService) At(
 }
 
 // tablesAt adds a node's tables to the response.
-func (s *AuditService) tablesAt(
+func (s *APIService) tablesAt(
 	ctx context.Context, c *states.State, req *varvev1.AuditAtRequest, resp *varvev1.AuditAtResponse,
 ) (*connect.Response[varvev1.AuditAtResponse], error) {
 	t, err := s.Past.Tables(ctx, c.View.Revision(), req.Node)
@@ -102,7 +102,7 @@ func (s *AuditService) tablesAt(
 }
 
 // Replay implements AuditService.
-func (s *AuditService) Replay(
+func (s *APIService) Replay(
 	ctx context.Context, req *connect.Request[varvev1.AuditReplayRequest],
 ) (*connect.Response[varvev1.AuditReplayResponse], error) {
 	out, err := s.ReplayCluster(ctx, req.Msg, func(*varvev1.ReplayUpdate) {})

@@ -15,7 +15,7 @@ import (
 const listedChanges = 20
 
 // Corrections implements AuditService.
-func (s *AuditService) Corrections(
+func (s *APIService) Corrections(
 	ctx context.Context, req *connect.Request[varvev1.CorrectionsRequest],
 ) (*connect.Response[varvev1.CorrectionsResponse], error) {
 	c, err := s.States.At(ctx, req.Msg.At)

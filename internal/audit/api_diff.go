@@ -31,7 +31,7 @@ const (
 var diffParts = []string{partEvents, partState, partTables}
 
 // Diff implements AuditService.
-func (s *AuditService) Diff(ctx context.Context, req *connect.Request[varvev1.AuditDiffRequest], stream *connect.ServerStream[varvev1.AuditDiffResponse]) error {
+func (s *APIService) Diff(ctx context.Context, req *connect.Request[varvev1.AuditDiffRequest], stream *connect.ServerStream[varvev1.AuditDiffResponse]) error {
 	if err := checkDiff(req.Msg); err != nil {
 		return err
 	}

@@ -17,7 +17,7 @@ import (
 )
 
 // Provenance implements AuditService.
-func (s *AuditService) Provenance(
+func (s *APIService) Provenance(
 	ctx context.Context, req *connect.Request[varvev1.ProvenanceRequest],
 ) (*connect.Response[varvev1.ProvenanceResponse], error) {
 	which := slices.Index(reconcile.BPFMapNames, req.Msg.Map)

@@ -20,7 +20,7 @@ import (
 const maxMismatches = 100
 
 // Verify implements AuditService.
-func (s *AuditService) Verify(ctx context.Context, req *connect.Request[varvev1.AuditVerifyRequest]) (*connect.Response[varvev1.AuditVerifyResponse], error) {
+func (s *APIService) Verify(ctx context.Context, req *connect.Request[varvev1.AuditVerifyRequest]) (*connect.Response[varvev1.AuditVerifyResponse], error) {
 	if s.Enforced == nil && len(req.Msg.Witnesses) > 0 {
 		return s.verifyHeads(ctx, req.Msg)
 	}
@@ -48,7 +48,7 @@ func (s *AuditService) Verify(ctx context.Context, req *connect.Request[varvev1.
 }
 
 // verifyHeads is Verify for an archive, where only signed heads say which tables were in force.
-func (s *AuditService) verifyHeads(ctx context.Context, req *varvev1.AuditVerifyRequest) (*connect.Response[varvev1.AuditVerifyResponse], error) {
+func (s *APIService) verifyHeads(ctx context.Context, req *varvev1.AuditVerifyRequest) (*connect.Response[varvev1.AuditVerifyResponse], error) {
 	if req.Since != "" || req.Until != "" {
 		return nil, apierr.Invalid("since, until: an archive is compared with all heads; leave these out")
 	}
@@ -71,7 +71,7 @@ func (s *AuditService) verifyHeads(ctx context.Context, req *varvev1.AuditVerify
 }
 
 // selectRecords returns the records that a request selects and that can be computed again, sorted by revision.
-func (s *AuditService) selectRecords(ctx context.Context, req *varvev1.AuditVerifyRequest, records []digestlog.Record, resp *varvev1.AuditVerifyResponse) ([]digestlog.Record, error) {
+func (s *APIService) selectRecords(ctx context.Context, req *varvev1.AuditVerifyRequest, records []digestlog.Record, resp *varvev1.AuditVerifyResponse) ([]digestlog.Record, error) {
 	oldest, err := s.Past.Replayable()
 	if err != nil {
 		return nil, apierr.FromPast(ctx, err)
@@ -105,7 +105,7 @@ func (s *AuditService) selectRecords(ctx context.Context, req *varvev1.AuditVeri
 }
 
 // compare computes the tables of each record again, and compares the digests.
-func (s *AuditService) compare(ctx context.Context, records []digestlog.Record, resp *varvev1.AuditVerifyResponse) error {
+func (s *APIService) compare(ctx context.Context, records []digestlog.Record, resp *varvev1.AuditVerifyResponse) error {
 	revisions := make([]log.Revision, len(records))
 	for i, r := range records {
 		revisions[i] = r.Revision

@@ -28,7 +28,7 @@ import (
 func isPresent(at string) bool { return at == "" || at == "now" }
 
 // Why implements AuditService.
-func (s *AuditService) Why(ctx context.Context, req *connect.Request[varvev1.WhyRequest]) (*connect.Response[varvev1.WhyResponse], error) {
+func (s *APIService) Why(ctx context.Context, req *connect.Request[varvev1.WhyRequest]) (*connect.Response[varvev1.WhyResponse], error) {
 	resp, err := s.WhyAt(ctx, req.Msg, 0)
 	if err != nil {
 		return nil, err
@@ -37,16 +37,16 @@ func (s *AuditService) Why(ctx context.Context, req *connect.Request[varvev1.Why
 }
 
 // WhyAt is Why for a time, unless that is 0. In files, the time may be after the last event.
-func (s *AuditService) WhyAt(ctx context.Context, req *varvev1.WhyRequest, atNS int64) (*varvev1.WhyResponse, error) {
+func (s *APIService) WhyAt(ctx context.Context, req *varvev1.WhyRequest, atNS int64) (*varvev1.WhyResponse, error) {
 	return s.why(ctx, req, atNS, s.Evidence.Source())
 }
 
-// WhyByLog is [AuditService.WhyAt] without evidence, which takes most of the time.
-func (s *AuditService) WhyByLog(ctx context.Context, req *varvev1.WhyRequest, atNS int64) (*varvev1.WhyResponse, error) {
+// WhyByLog is [APIService.WhyAt] without evidence, which takes most of the time.
+func (s *APIService) WhyByLog(ctx context.Context, req *varvev1.WhyRequest, atNS int64) (*varvev1.WhyResponse, error) {
 	return s.why(ctx, req, atNS, func(context.Context, EvidenceQuery) []*EvidenceRecord { return nil })
 }
 
-func (s *AuditService) why(ctx context.Context, req *varvev1.WhyRequest, atNS int64, flows EvidenceSource) (*varvev1.WhyResponse, error) {
+func (s *APIService) why(ctx context.Context, req *varvev1.WhyRequest, atNS int64, flows EvidenceSource) (*varvev1.WhyResponse, error) {
 	q, err := parseQuestion(req)
 	if err != nil {
 		return nil, err
@@ -95,7 +95,7 @@ func (s *AuditService) why(ctx context.Context, req *varvev1.WhyRequest, atNS in
 }
 
 // sources says which flows count for a moment. For a revision, they are those until the next one.
-func (s *AuditService) sources(ctx context.Context, at string, moment past.Moment) Sources {
+func (s *APIService) sources(ctx context.Context, at string, moment past.Moment) Sources {
 	from := Sources{Whole: s.Auditor, UntilNS: moment.AskedNS}
 	_, err := strconv.ParseUint(strings.TrimSpace(at), 10, 64)
 	isRevision := err == nil
@@ -114,7 +114,7 @@ func (s *AuditService) sources(ctx context.Context, at string, moment past.Momen
 }
 
 // Connections implements AuditService.
-func (s *AuditService) Connections(
+func (s *APIService) Connections(
 	ctx context.Context, req *connect.Request[varvev1.ConnectionsRequest],
 ) (*connect.Response[varvev1.ConnectionsResponse], error) {
 	resp, err := s.Evidence.Answer(ctx, req.Msg)
@@ -125,7 +125,7 @@ func (s *AuditService) Connections(
 }
 
 // prepare marks the workloads in a question, and returns its Auditor.
-func (s *AuditService) prepare(ctx context.Context, q *question, at log.Revision) (*Auditor, error) {
+func (s *APIService) prepare(ctx context.Context, q *question, at log.Revision) (*Auditor, error) {
 	auditor := s.auditorFor(q.ends, at)
 	view, err := auditor.Past.View(ctx, at)
 	if err != nil {
@@ -144,7 +144,7 @@ func (s *AuditService) prepare(ctx context.Context, q *question, at log.Revision
 
 // auditorFor returns an Auditor for one question at a revision. Between two endpoints of this cluster, it computes only
 // the states of their namespaces. An address, a name or a service may lead to any namespace, and so may deploy/NAME.
-func (s *AuditService) auditorFor(ends peerref.Pair, at log.Revision) *Auditor {
+func (s *APIService) auditorFor(ends peerref.Pair, at log.Revision) *Auditor {
 	for _, n := range []peerref.Name{ends.From, ends.To} {
 		isQualified := n.Kind == peerref.Pod && n.Ref.String() == n.String()
 		if !isQualified || policy.CheckNamespace(n.Ref.Namespace) != nil || workload.KindOf(n.Ref.Namespace) != workload.NoKind {
@@ -156,7 +156,7 @@ func (s *AuditService) auditorFor(ends peerref.Pair, at log.Revision) *Auditor {
 }
 
 // Bisect implements AuditService.
-func (s *AuditService) Bisect(
+func (s *APIService) Bisect(
 	ctx context.Context, req *connect.Request[varvev1.BisectRequest],
 ) (*connect.Response[varvev1.BisectResponse], error) {
 	q, err := parseQuestion(req.Msg)
@@ -223,7 +223,7 @@ func addRevert(ctx context.Context, auditor *Auditor, resp *varvev1.BisectRespon
 }
 
 // addResult adds the result at the end of a search to the response.
-func (s *AuditService) addResult(ctx context.Context, auditor *Auditor, resp *varvev1.BisectResponse, q question, present bool) error {
+func (s *APIService) addResult(ctx context.Context, auditor *Auditor, resp *varvev1.BisectResponse, q question, present bool) error {
 	at := log.Revision(resp.At)
 	a, err := auditor.Answer(ctx, q.Question, at)
 	if errors.Is(err, past.ErrAbsent) {

@@ -26,7 +26,7 @@ func (Feature) Provide(a *feature.API) {
 // Routes adds the services for audits and outages.
 func (Feature) Routes(a *feature.API) {
 	waiter, _ := a.Find[ConnectionWaiter]()
-	audits := &AuditService{
+	audits := &APIService{
 		Node:          a.Node,
 		TunnelPort:    a.TunnelPort,
 		Log:           a.Log,

@@ -31,7 +31,7 @@ import (
 // defaultPeriod is how long before its end a period begins.
 const defaultPeriod = int64(time.Hour)
 
-// OutageService implements OutageService.
+// OutageService has the handlers of varve.v1.OutageService.
 type OutageService struct {
 	States   *states.Reader
 	Records  *flows.ClusterRecords

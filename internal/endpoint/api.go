@@ -123,7 +123,7 @@ func (s *Service) gateways(ep *varvev1.Endpoint) (out []string) {
 	return out
 }
 
-// endpointSpec converts a request. Package endpoint checks whether its values make sense.
+// endpointSpec converts a request. The manager checks whether its values make sense.
 func endpointSpec(req *varvev1.AddEndpointRequest) (Spec, error) {
 	spec := Spec{
 		Ref: fsm.EndpointRef{Namespace: req.Namespace, Name: req.Name}, Labels: req.Labels, ServiceAccount: req.ServiceAccount,
@@ -174,7 +174,7 @@ func endpointSpec(req *varvev1.AddEndpointRequest) (Spec, error) {
 	return spec, nil
 }
 
-// endpointError converts an error of package endpoint to an API error with a code.
+// endpointError converts an error of the manager to an API error with a code.
 func endpointError(err error) error {
 	if apierr.As(err) != nil {
 		return err

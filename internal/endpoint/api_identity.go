@@ -12,7 +12,7 @@ import (
 	"github.com/varve-net/varve/policy"
 )
 
-// IdentityService implements IdentityService.
+// IdentityService has the handlers of varve.v1.IdentityService.
 type IdentityService struct {
 	States *states.Reader
 }

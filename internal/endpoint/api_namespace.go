@@ -15,7 +15,7 @@ import (
 	"github.com/varve-net/varve/log/eventpb"
 )
 
-// NamespaceService implements NamespaceService.
+// NamespaceService has the handlers of varve.v1.NamespaceService.
 type NamespaceService struct {
 	States *states.Reader
 	Writer *changes.Writer

@@ -18,7 +18,7 @@ import (
 
 // This file implements WorkloadService: the labels of a workload's pods, and the policies that select them.
 
-// WorkloadService implements WorkloadService. It needs only the log.
+// WorkloadService has the handlers of varve.v1.WorkloadService. It needs only the log.
 type WorkloadService struct {
 	States *states.Reader
 }

@@ -38,6 +38,11 @@ func (w Edge) PortText() string {
 // is no workload, so the name that it gives such a caller matches too.
 func (n *Names) Joins(f *Flow, way Edge) bool {
 	from, to := n.RowEnds(f)
-	return to.Name == way.To.Name &&
-		(from.Name == way.From.Name || f.SrcName == "" && way.From.Name != "world" && n.outside(f.SrcIdentity).Name == way.From.Name)
+	if to.Name != way.To.Name {
+		return false
+	}
+	if from.Name == way.From.Name {
+		return true
+	}
+	return f.SrcName == "" && way.From.Name != "world" && n.outside(f.SrcIdentity).Name == way.From.Name
 }

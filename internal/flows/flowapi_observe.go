@@ -38,7 +38,7 @@ type ProxyLogs interface {
 	) error
 }
 
-// FlowService implements FlowService.
+// FlowService has the handlers of varve.v1.FlowService.
 type FlowService struct {
 	ProxyLogs
 

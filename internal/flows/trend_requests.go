@@ -58,7 +58,9 @@ func (x *requestHistories) id(r *Request) uint64 {
 
 // isID reports whether a segment of a path is a number, a UUID or a hash.
 func isID(s string) bool {
-	return (s != "" && strings.Trim(s, "0123456789") == "") || (len(s) >= 16 && strings.Trim(s, "0123456789abcdefABCDEF-") == "")
+	isNumber := s != "" && strings.Trim(s, "0123456789") == ""
+	isHex := len(s) >= 16 && strings.Trim(s, "0123456789abcdefABCDEF-") == ""
+	return isNumber || isHex
 }
 
 // note adds a flow of requests. For a refused one it returns its outage.

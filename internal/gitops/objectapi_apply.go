@@ -31,7 +31,7 @@ import (
 
 // The code in objectapi*.go implements ObjectService: it applies a folder of manifests as one change, and lists all objects.
 
-// ObjectService implements ObjectService.
+// ObjectService has the handlers of varve.v1.ObjectService.
 type ObjectService struct {
 	Cluster    string
 	Kubernetes bool     // the node follows Kubernetes

@@ -288,7 +288,8 @@ func (e *BootEvidence) worker() BootDecision {
 
 func (e *BootEvidence) asItWas() BootDecision {
 	if e.Missing != "" {
-		return AwaitMissing.because("the log is not the newest of this node: %s. The node waits for these events, or for `varve log confirm-backup`",
+		return AwaitMissing.because("the log is not the newest of this node: %s. "+
+			"The node waits for these events, or for `varve log confirm-backup`",
 			e.Missing)
 	}
 	if e.Revision < e.Enforced {

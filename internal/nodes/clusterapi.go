@@ -28,7 +28,7 @@ import (
 
 // The code in clusterapi*.go implements ClusterService and NodeService: users' calls about this cluster and its nodes.
 
-// ClusterService implements ClusterService.
+// ClusterService has the handlers of varve.v1.ClusterService.
 type ClusterService struct {
 	Cluster    string
 	Node       string

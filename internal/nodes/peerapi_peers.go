@@ -39,7 +39,7 @@ type PeerProjector interface {
 	Wait(ctx context.Context, revision log.Revision) error
 }
 
-// PeerService implements PeerService, which answers other nodes of this cluster.
+// PeerService has the handlers of varve.v1.PeerService, which answers other nodes of this cluster.
 type PeerService struct {
 	Node          string
 	Log           PeerLog

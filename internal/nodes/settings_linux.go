@@ -22,7 +22,8 @@ func (a *agent) addSettings(l *setting.List, c *node.Config) {
 		"all hosts may have the same list, see \"varve cluster create\". A node looks there if its voters have moved").
 		NoValue(setting.FromKubernetes)
 	l.Add(&c.Token, "token", "", "with --join: the join token that \"varve token create\" printed. "+
-		"The agent hides it from ps, but sudo and systemd do not, so there use VARVE_TOKEN or the configuration file").NoValue(setting.FromKubernetes)
+		"The agent hides it from ps, but sudo and systemd do not, so there use VARVE_TOKEN or the configuration file").
+		NoValue(setting.FromKubernetes)
 
 	l.Under(setting.Cluster)
 	l.Add(&c.ClusterAddress, "cluster-address", node.DefaultClusterAddress,
@@ -38,7 +39,8 @@ func (a *agent) addSettings(l *setting.List, c *node.Config) {
 	l.Add(&c.Voters, "voters", defaultVoters, "number of Raft voters, if there are enough nodes: 3 or 5").
 		Helm("cluster.voters").Example(5).Schema("enum: [3, 5]")
 	l.Add(&c.Zone, "zone", "", "zone of this machine; voters are spread over zones").NoValue(setting.FromKubernetes)
-	l.Add(&a.labels, "node-labels", nil, "label of this node, KEY=VALUE, repeatable; policies select nodes by labels").NoValue(setting.FromKubernetes)
+	l.Add(&a.labels, "node-labels", nil, "label of this node, KEY=VALUE, repeatable; policies select nodes by labels").
+		NoValue(setting.FromKubernetes)
 	l.Add(&c.Timers.ReportEvery, "node-report-interval", member.DefaultReportEvery,
 		"how often a node reports to the leader; the same on all nodes, 100ms or more").
 		ExtraConfig(setting.IsTimer)

@@ -26,7 +26,7 @@ import (
 
 // The code in policyapi*.go implements PolicyService: applying and listing policies, and verdicts about connections.
 
-// PolicyService implements PolicyService.
+// PolicyService has the handlers of varve.v1.PolicyService.
 type PolicyService struct {
 	Cluster    string
 	Node       string

@@ -26,7 +26,7 @@ import (
 
 // This file implements RuleService, which lists unused rules. unused*.go finds them.
 
-// RuleService implements RuleService.
+// RuleService has the handlers of varve.v1.RuleService.
 type RuleService struct {
 	Node     string
 	Past     *past.Past

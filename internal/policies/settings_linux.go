@@ -43,7 +43,8 @@ func (a *agent) addSettings(l *setting.List, c *node.Config) {
 		"with --ingress-entity-namespace: only the endpoints with these labels, as for kubectl -l (default all)").
 		Helm("ingressEntity.podSelector").Example("app.kubernetes.io/name=traefik").Needs("ingressEntity.namespace=...").Recorder()
 	l.Value("hostFirewall.enabled", "true", "policies with a nodeSelector always apply").Schema(setting.IsTrue)
-	l.Value("k8sClusterNetworkPolicy.enabled", "true", "ClusterNetworkPolicy always applies, once you have installed its CRD").Schema(setting.IsTrue)
+	l.Value("k8sClusterNetworkPolicy.enabled", "true", "ClusterNetworkPolicy always applies, once you have installed its CRD").
+		Schema(setting.IsTrue)
 	l.Value("nodeSelectorLabels", "true", "policies can always select nodes as peers by their labels").Schema(setting.IsTrue)
 	l.Group("groups", "for toGroups and fromGroups")
 	l.Value("groups.machines", "{}", "GROUP: {MACHINE: [ADDRESS, ...]}").

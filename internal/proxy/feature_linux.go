@@ -61,7 +61,8 @@ func (a *agent) addSettings(l *setting.List, c *node.Config) {
 	l.Group("dnsProxy", "see docs/policy/dns.md").Needs("l7Proxy=true")
 	addQueryLog(l, &a.dns)
 	a.process.addFQDN(l, &a.dns)
-	l.Value("dnsProxy.healthPort", "9967", "for the proxy's probes and metrics; at 127.0.0.1, unless prometheus has a Service").Schema(setting.IsPort)
+	l.Value("dnsProxy.healthPort", "9967", "for the proxy's probes and metrics; at 127.0.0.1, unless prometheus has a Service").
+		Schema(setting.IsPort)
 	l.Value("dnsProxy.maxSurge", "100%",
 		"on how many nodes at once a new pod of the DaemonSet varve-dns-proxy takes over; see docs/policy/dns.md").
 		Schema(`type: [string, integer], minimum: 1, pattern: "^([1-9][0-9]*|([1-9][0-9]?|100)%)$"`)

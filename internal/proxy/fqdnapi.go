@@ -14,7 +14,7 @@ import (
 
 // The code in fqdnapi*.go implements FQDNService and HTTPService, mostly by forwarding calls to the DNS proxy.
 
-// FQDNService implements FQDNService and HTTPService.
+// FQDNService has the handlers of varve.v1.FQDNService and HTTPService.
 type FQDNService struct {
 	Node     string
 	States   *states.Reader

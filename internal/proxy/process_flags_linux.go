@@ -143,7 +143,8 @@ func (a *ProcessFlags) addFQDN(l *setting.List, c *dns.Config) {
 		Example(10053).Pods(setting.ProxyPod)
 	l.Custom(cmdline.Seconds(&a.minTTL), "tofqdns-min-ttl",
 		"shortest `duration` that an address from a DNS response stays allowed, in seconds or such as 1h, even if its TTL is shorter").
-		Helm("dnsProxy.minTtl").Comment("shortest time that an address from a DNS response stays allowed, in seconds").Example(60).Pods(setting.ProxyPod).
+		Helm("dnsProxy.minTtl").Comment("shortest time that an address from a DNS response stays allowed, in seconds").
+		Example(60).Pods(setting.ProxyPod).
 		Schema("pattern: '^(0|-1|[1-9][0-9]*|([0-9]+d)?([0-9]+[hms])*)$'")
 	l.Add(&c.TTLGrace, "tofqdns-ttl-grace-period", dns.DefaultTTLGrace,
 		"how long an address from a DNS response stays allowed after its TTL, for clients that still cache it").

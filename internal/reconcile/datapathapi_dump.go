@@ -36,7 +36,7 @@ type DatapathMonitor interface {
 	Subscribe(ctx context.Context, fn func(e *flows.ExplainedEvent, lost uint64) error) error
 }
 
-// DatapathService implements DatapathService.
+// DatapathService has the handlers of varve.v1.DatapathService.
 type DatapathService struct {
 	Node   string
 	Kernel DatapathKernel

@@ -64,7 +64,8 @@ func (a *agent) addSettings(l *setting.List, c *node.Config) {
 		Helm("bpf.fragmentsMapMax").Example(16384)
 	l.Add(&a.mapMax, "bpf-map-max", nil,
 		"entries of any BPF map, as MAP=ENTRIES, repeatable: classes=1048576; the error for an unknown name lists all")
-	l.Value("bpf.mapMax", "{}", "sizes of BPF maps by name, such as classes: 1048576").Schema("additionalProperties: {" + setting.IsCount + "}")
+	l.Value("bpf.mapMax", "{}", "sizes of BPF maps by name, such as classes: 1048576").
+		Schema("additionalProperties: {" + setting.IsCount + "}")
 	l.Value("bpf.memoryRequestMiB", "192", "for the maps; part of the default request for memory, unless there is a limit")
 	a.addLifetimes(l)
 }

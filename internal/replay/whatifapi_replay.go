@@ -27,7 +27,7 @@ import (
 
 // The code in whatifapi*.go implements WhatIfService: replaying recorded flows with other policies, and suggesting policies.
 
-// WhatIfService implements WhatIfService. It answers questions about policies from the flow records of all nodes.
+// WhatIfService has the handlers of varve.v1.WhatIfService. It tries policies on the flows of all nodes.
 type WhatIfService struct {
 	Node     string
 	Log      states.Source

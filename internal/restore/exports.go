@@ -6,12 +6,15 @@ import (
 	"github.com/varve-net/varve/internal/restore/restoreplan"
 )
 
-// The types of [restoreplan] that other features use.
 type (
-	Change  = restoreplan.Change
-	Group   = restoreplan.Group
+	// Change is [restoreplan.Change].
+	Change = restoreplan.Change
+	// Group is [restoreplan.Group].
+	Group = restoreplan.Group
+	// Options is [restoreplan.Options].
 	Options = restoreplan.Options
-	Plan    = restoreplan.Plan
+	// Plan is [restoreplan.Plan].
+	Plan = restoreplan.Plan
 )
 
 // The constants of [restoreplan] that other features use.

@@ -29,7 +29,7 @@ type SnapshotLog interface {
 	Head() (log.Revision, log.Hash)
 }
 
-// SnapshotService implements SnapshotService.
+// SnapshotService has the handlers of varve.v1.SnapshotService.
 type SnapshotService struct {
 	Cluster   string
 	Log       SnapshotLog

@@ -2,12 +2,15 @@ package service
 
 import "github.com/varve-net/varve/internal/service/servicespec"
 
-// The types of [servicespec] that other features use.
 type (
+	// EndpointSlice is [servicespec.EndpointSlice].
 	EndpointSlice = servicespec.EndpointSlice
-	Manifests     = servicespec.Manifests
-	Metadata      = servicespec.Metadata
-	Service       = servicespec.Service
+	// Manifests is [servicespec.Manifests].
+	Manifests = servicespec.Manifests
+	// Metadata is [servicespec.Metadata].
+	Metadata = servicespec.Metadata
+	// Service is [servicespec.Service].
+	Service = servicespec.Service
 )
 
 // The functions and values of [servicespec] that other features use.

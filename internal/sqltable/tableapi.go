@@ -16,7 +16,7 @@ import (
 
 // The code in tableapi*.go implements TableService, which returns flows as rows for SQL engines.
 
-// TableService implements TableService.
+// TableService has the handlers of varve.v1.TableService.
 type TableService struct {
 	Cluster  string
 	States   *states.Reader

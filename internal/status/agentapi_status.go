@@ -53,7 +53,7 @@ type AgentNames interface {
 	Verify(ctx context.Context) (int, []datapath.Difference, error)
 }
 
-// AgentService implements AgentService.
+// AgentService has the handlers of varve.v1.AgentService.
 type AgentService struct {
 	Node       string
 	Info       feature.Info

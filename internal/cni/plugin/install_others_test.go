@@ -32,7 +32,10 @@ func TestFilesOfOthersStay(t *testing.T) {
 		"02-thin.conflist":    `{"plugins": [{"type": "multus", "delegates": [` + flannel + `]}]}`,
 		"10-flannel.conflist": flannel,
 	}
-	for chaining, last := range map[cniconf.Chaining]string{cniconf.ChainNone: "10-flannel.conflist.varve_bak", cniconf.ChainVeth: "10-flannel.conflist"} {
+	for chaining, last := range map[cniconf.Chaining]string{
+		cniconf.ChainNone: "10-flannel.conflist.varve_bak",
+		cniconf.ChainVeth: "10-flannel.conflist",
+	} {
 		p := newInstaller(t, confs)
 		p.Chaining = chaining
 		if err := p.install(); err != nil {
