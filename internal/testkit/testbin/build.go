@@ -58,9 +58,13 @@ func BuildNewer(t testing.TB, version, newField string) string {
 func buildVersion(t testing.TB, version, assignment string) string {
 	t.Helper()
 	binary := filepath.Join(t.TempDir(), "varve")
-	ldflags := fmt.Sprintf("-X %s/internal/version.version=%s -X %[1]s/%[3]s", module, version, assignment)
+	ldflags := fmt.Sprintf("-X %s/internal/x/version.version=%s -X %[1]s/%[3]s", module, version, assignment)
 	if err := link("varve", "varve-"+version, ldflags, binary); err != nil {
 		t.Fatal(err)
+	}
+	printed, err := exec.CommandContext(t.Context(), binary, "version").Output()
+	if err != nil || !strings.Contains(string(printed), version) { // the linker ignores -X for a name that does not exist
+		t.Fatalf("the binary of version %s prints %q: %v", version, printed, err)
 	}
 	return binary
 }
