@@ -50,9 +50,8 @@ func (r resolver) otherAddresses(q Question, a *Answer) (*Answer, error) {
 		shown.To = name
 	}
 	shown.assume(a.Assumptions...)
-	some := ofClient(finding.SomeAddresses, q, name.Name)
+	some := finding.SomeAddresses{Client: q.From.String(), Name: name.String(), Denied: finding.Strings(denied...)}
 	some.Count, some.Total = uint64(len(denied)), uint64(len(denied)+passes)
-	some.Found = finding.Strings(denied...)
 	return shown.narrow(ResultSomeBackends, some, shown), nil
 }
 
@@ -99,14 +98,14 @@ func (r resolver) families(q Question) (*Answer, error) {
 }
 
 // overAddress returns a finding about the address in an answer for IPv6.
-func overAddress(kind string, v6 *Answer) *finding.Finding {
-	return &finding.Finding{Kind: kind, Server: v6.To.String(), Found: finding.Strings(v6.To.Addr)}
+func overAddress(kind finding.Kind[finding.Family], v6 *Answer) finding.Family {
+	return finding.Family{Kind: kind, Server: v6.To.String(), IPv6: v6.To.Addr.String()}
 }
 
 // assumeIPv4 adds the answer for an IPv6 address, which has the same outcome for another reason.
 func (a *Answer) assumeIPv4(v6 *Answer) {
 	other := overAddress(finding.OverIPv6, v6)
-	other.Reason, other.Because = v6.outcome(), v6.Conclusion
+	other.Outcome, other.Because = v6.outcome(), v6.Conclusion
 	a.assume(other)
 	for _, s := range []*Side{&v6.Egress, &v6.Ingress} {
 		for _, rule := range s.Rules {
@@ -130,7 +129,7 @@ func (r resolver) chosenFrontends(q Question, x *fsm.Service, c client, frontend
 	}
 	lacks := r.unanswered(q, x.Ref)
 	lacks.cite(x.Revision, "service %s gets its addresses", x.Ref)
-	noVIP := ofService(finding.NoVIP, x.Ref)
+	noVIP := stateOf(finding.NoVIP, x.Ref)
 	if x.Allocation != nil {
 		for _, lost := range x.Allocation.Released {
 			lacks.cite(lost.Revision, "service %s loses %s", x.Ref, lost.Addr)
@@ -146,26 +145,26 @@ func (r resolver) chosenFrontends(q Question, x *fsm.Service, c client, frontend
 	}
 	lacks.assume(ofFrontends(finding.FrontendOpen, x, frontends))
 	if frontends[0].Kind == fsm.FrontendNode {
-		lacks.assume(&finding.Finding{Kind: finding.OtherBalancer})
+		lacks.assume(finding.OtherBalancer)
 	}
 	return lacks, nil
 }
 
 // ofFrontends returns a finding about frontends of one kind and port.
-func ofFrontends(kind string, x *fsm.Service, frontends []fsm.Frontend) *finding.Finding {
-	out := ofService(kind, x.Ref)
+func ofFrontends(kind finding.Kind[finding.Frontends], x *fsm.Service, frontends []fsm.Frontend) finding.Frontends {
+	out := finding.Frontends{Kind: kind, Service: x.Ref.String()}
 	for _, f := range frontends {
-		out.Wanted = append(out.Wanted, f.Addr.String())
+		out.Addresses = append(out.Addresses, f.Addr.String())
 	}
 	switch f := frontends[0]; f.Kind {
 	case fsm.FrontendCluster:
-		out.Reason = "cluster IP"
+		out.Type = "cluster IP"
 	case fsm.FrontendLoadBalancer:
-		out.Reason = "load balancer address"
+		out.Type = "load balancer address"
 	case fsm.FrontendExternal:
-		out.Reason = "external IP"
+		out.Type = "external IP"
 	default:
-		out.Reason, out.Wanted = "node port", []string{fmt.Sprint(f.Port)}
+		out.Type, out.Addresses = "node port", []string{fmt.Sprint(f.Port)}
 	}
 	return out
 }

@@ -39,14 +39,14 @@ func (r resolver) alias(q Question) (a *Answer, err error) {
 		q.To = Party{Name: asked}
 		a, err = askName(r.view, q, r.address)
 		if err == nil {
-			a.assume(wantedBy(finding.Alias, chain[0], target.To.String()))
+			a.assume(finding.ExternalName{Kind: finding.Alias, Service: chain[0].Ref.String(), Target: target.To.String()})
 		}
 	}
 	if errors.Is(err, ErrParty) {
 		a, err = r.unanswered(q, chain[0].Ref), nil
 		a.Name = new(Name)
 		last := chain[len(chain)-1]
-		a.conclude(ResultNoService, wantedBy(finding.DeadAlias, last, last.Set.ExternalName))
+		a.conclude(ResultNoService, finding.ExternalName{Kind: finding.DeadAlias, Service: last.Ref.String(), Target: last.Set.ExternalName})
 	}
 	if err != nil {
 		return nil, err

@@ -59,16 +59,18 @@ func (r resolver) clusterDNS(q Question, a *Answer) (*lookup, error) {
 	proxied := query.Egress.DNSRules != nil
 	if !proxied && r.asksOtherServer(e, q.To.inCluster()) {
 		if !query.Allowed() {
-			a.assume(&finding.Finding{Kind: finding.IfClusterDNS, Client: q.From.String(), Service: ref.String(), Because: query.Conclusion})
+			a.assume(finding.DNSQuery{Kind: finding.IfClusterDNS, Client: q.From.String(), Service: ref.String(), Because: query.Conclusion})
 		}
 		return nil, nil
 	}
 	if query.Audited() {
-		a.assume(&finding.Finding{Kind: finding.AuditedQuery, Because: query.Conclusion})
+		a.assume(finding.DNSQuery{Kind: finding.AuditedQuery, Because: query.Conclusion})
 	}
-	isNew := func(f *finding.Finding) bool { return finding.First(a.Assumptions, f.Kind) == nil }
+	isNew := func(f finding.Finding) bool {
+		return !slices.ContainsFunc(a.Assumptions, func(own finding.Finding) bool { return finding.KindOf(own) == finding.KindOf(f) })
+	}
 	if slices.ContainsFunc(query.Assumptions, isNew) {
-		a.assume(&finding.Finding{Kind: finding.AboutQuery, Because: query.Assumptions})
+		a.assume(finding.DNSQuery{Kind: finding.AboutQuery, Because: query.Assumptions})
 	}
 	l := &lookup{Query: QueryUnchecked}
 	switch {
@@ -79,10 +81,10 @@ func (r resolver) clusterDNS(q Question, a *Answer) (*lookup, error) {
 		l.Query, l.evidence = QueryDropped, query.Evidence
 		l.cite(policy.Egress, &query.Egress, q.From)
 		l.cite(policy.Ingress, &query.Ingress, query.To)
-		lost := ofClient(finding.NoDNSService, q, a.Name.Asked)
+		lost := noLookup(finding.NoDNSService, q, a.Name.Asked)
 		lost.Service = ref.String()
 		l.why = append(finding.Of(lost), query.Conclusion...)
-		a.assume(ofService(finding.AsksService, ref))
+		a.assume(finding.DNSQuery{Kind: finding.AsksService, Service: ref.String()})
 	case proxied:
 		l.Query = QueryAllowed
 		l.citeRules(q, a.Name.Asked, query.Egress.Rules)

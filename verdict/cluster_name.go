@@ -200,7 +200,7 @@ func (r resolver) member(q Question, x *fsm.Service, members []*fsm.Backend) (*A
 	}
 	a := r.unanswered(q, x.Ref)
 	a.cite(members[0].Revision, "%s is a backend of service %s", members[0].Addr, x.Ref)
-	return a.conclude(ResultNoBackend, &finding.Finding{Kind: finding.MemberNotReady, Name: q.To.String(), Service: x.Ref.String()}), nil
+	return a.conclude(ResultNoBackend, finding.MemberNotReady{Name: q.To.String(), Service: x.Ref.String()}), nil
 }
 
 // learnedName answers from the client's queries. Without them, a name in the cluster's domain stands for nobody, unless

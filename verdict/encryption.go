@@ -21,7 +21,7 @@ func (r resolver) betweenNodes(a *Answer) *Answer {
 		return a
 	}
 	if why := ipsec.Drops(me, other); why != "" {
-		a.conclude(ResultNotEncrypted, &finding.Finding{Kind: finding.NotEncrypted, Nodes: []string{me.Name, other.Name}, Detail: why})
+		a.conclude(ResultNotEncrypted, finding.NotEncrypted{Nodes: []string{me.Name, other.Name}, Detail: why})
 	}
 	return a
 }

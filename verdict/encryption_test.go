@@ -7,6 +7,7 @@ import (
 
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/verdict"
+	"github.com/varve-net/varve/verdict/finding"
 )
 
 func TestNodesWithoutKeysForEachOther(t *testing.T) {
@@ -26,9 +27,9 @@ func TestNodesWithoutKeysForEachOther(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			saysWhy := a.Result == verdict.ResultNotEncrypted && strings.Contains(a.Text, why)
+			saysWhy := a.Result == verdict.ResultNotEncrypted && strings.Contains(finding.Text(a.Conclusion...), why)
 			if a.Allowed() == drops || (drops && !saysWhy) {
-				t.Errorf("strict %t, %s to %s at revision %d: %s: %s", strict, from, to, view.Revision(), a.Result, a.Text)
+				t.Errorf("strict %t, %s to %s at revision %d: %s: %s", strict, from, to, view.Revision(), a.Result, finding.Text(a.Conclusion...))
 			}
 		}
 		announce("n1", 1)

@@ -31,8 +31,7 @@ func (r resolver) hostPort(q Question, c client, node *fsm.Node, f fsm.HostFront
 	}
 	a.HostPort = f.At
 	a.cite(claim.Endpoint.Created, "endpoint %s gets host port %s", claim.Endpoint.Ref, claim.HostPort)
-	a.add(&finding.Finding{
-		Kind:       finding.HostPort,
+	a.add(finding.HostPort{
 		Port:       f.At.String(),
 		TargetPort: portText(q.Port, q.Protocol),
 		Subject:    claim.Endpoint.Ref.String(),
@@ -42,13 +41,13 @@ func (r resolver) hostPort(q Question, c client, node *fsm.Node, f fsm.HostFront
 	fromNodeItself := q.From.Endpoint == nil && c.node != nil && c.node.Name == node.Name
 	switch {
 	case q.KubeProxyNode == node.Name:
-		a.assume(ofNode(finding.NoHostPorts, node.Name))
+		a.assume(finding.Gap{Kind: finding.NoHostPorts, Nodes: []string{node.Name}})
 	case q.From.Endpoint != nil && !translated && c.scope == abi.ScopeInside:
-		a.assume(&finding.Finding{Kind: finding.Untranslated, Client: q.From.String(), Port: f.At.String()})
+		a.assume(finding.Untranslated{Client: q.From.String(), Port: f.At.String()})
 	case c.scope == abi.ScopeOutside && a.Allowed():
-		a.assume(&finding.Finding{Kind: finding.HostRules})
+		a.assume(finding.HostRules)
 	case fromNodeItself && a.Allowed():
-		a.assume(&finding.Finding{Kind: finding.NoSocketHostPort})
+		a.assume(finding.NoSocketHostPort)
 	}
 	return a, nil
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/policy"
 	"github.com/varve-net/varve/verdict"
+	"github.com/varve-net/varve/verdict/finding"
 )
 
 func TestHostPorts(t *testing.T) {
@@ -59,9 +60,9 @@ func TestHostPorts(t *testing.T) {
 			t.Fatal(err)
 		}
 		got := fmt.Sprint(a.Allowed(), " ", a.HostPort)
-		unwanted := c.caveat == "" && a.Caveat != ""
-		if got != c.want || !strings.Contains(a.Caveat, c.caveat) || unwanted {
-			t.Errorf("%s to %s: %s, caveat %q; want %s, %q", c.from, c.to, got, a.Caveat, c.want, c.caveat)
+		unwanted := c.caveat == "" && finding.Text(a.Assumptions...) != ""
+		if got != c.want || !strings.Contains(finding.Text(a.Assumptions...), c.caveat) || unwanted {
+			t.Errorf("%s to %s: %s, caveat %q; want %s, %q", c.from, c.to, got, finding.Text(a.Assumptions...), c.want, c.caveat)
 		}
 	}
 }

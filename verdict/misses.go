@@ -26,9 +26,9 @@ func (s *missSearch) roles() (subject, peer string) {
 }
 
 // aboutPeer returns a finding about what the peer is or has.
-func (s *missSearch) aboutPeer(kind string) *finding.Finding {
+func (s *missSearch) aboutPeer(kind finding.Kind[finding.Instead]) finding.Instead {
 	_, role := s.roles()
-	return &finding.Finding{Kind: kind, Reason: role, Subject: s.peer.String()}
+	return finding.Instead{Kind: kind, Role: role, Subject: s.peer.String()}
 }
 
 // identityOf returns the identity that entities are compared with.
@@ -76,7 +76,7 @@ func (s *missSearch) peerMisses(r *policy.Rule) []miss {
 
 // otherPeer is the miss of a peer that is of another sort than the party.
 func (s *missSearch) otherPeer(wanted string) []miss {
-	wants := &finding.Finding{Kind: finding.WantsAddress, Reason: "in", Wanted: []string{wanted}}
+	wants := finding.Wants{Kind: finding.WantsAddress, Relation: "in", Wanted: []string{wanted}}
 	return []miss{{wants: wants, has: s.aboutPeer(finding.HasAddress), far: true}}
 }
 
@@ -105,8 +105,8 @@ func (s *missSearch) nameMisses(selector policy.FQDNSelector) []miss {
 	}
 	wanted, name := strings.TrimSuffix(selector.String(), "."), s.peer.String()
 	return []miss{{
-		wants:   &finding.Finding{Kind: finding.WantsName, Wanted: []string{wanted}},
-		has:     &finding.Finding{Kind: finding.HasName, Name: name},
+		wants:   finding.Wants{Kind: finding.WantsName, Wanted: []string{wanted}},
+		has:     finding.Instead{Kind: finding.HasName, Name: name},
 		similar: looksAlike(strings.TrimLeft(wanted, "*."), name),
 	}}
 }
@@ -115,7 +115,7 @@ func (s *missSearch) addressMisses(r *policy.Rule, p *policy.Peer) []miss {
 	addr, _ := s.peer.address(p.CIDR.Addr().Is6())
 	_, isNode := s.view.NodeWithAddress(addr)
 	m := miss{
-		wants: &finding.Finding{Kind: finding.WantsAddress, Reason: "in", Wanted: finding.Strings(p.CIDR)},
+		wants: finding.Wants{Kind: finding.WantsAddress, Relation: "in", Wanted: finding.Strings(p.CIDR)},
 		has:   s.aboutPeer(finding.HasAddress),
 	}
 	excepted := slices.IndexFunc(p.Except, func(but netip.Prefix) bool { return but.Contains(addr) })
@@ -124,14 +124,14 @@ func (s *missSearch) addressMisses(r *policy.Rule, p *policy.Peer) []miss {
 		m.far = s.peer.Endpoint != nil || !addr.IsValid() || addr.Is6() != p.CIDR.Addr().Is6()
 		m.similar = netip.PrefixFrom(p.CIDR.Addr(), max(p.CIDR.Bits()-8, 0)).Contains(addr)
 	case excepted >= 0:
-		m.wants.Reason, m.wants.Wanted = "outside", finding.Strings(p.Except[excepted])
+		m.wants.Relation, m.wants.Wanted = "outside", finding.Strings(p.Except[excepted])
 		m.far, m.similar = s.peer.Endpoint != nil, true
 	case p.Inside:
 		return nil
 	case s.peer.Endpoint != nil:
-		m.has.Kind = finding.IsPod
+		m.has = s.aboutPeer(finding.IsPod)
 	case isNode && !r.HasNodeRanges():
-		m.has.Kind, m.similar = finding.IsNode, true
+		m.has, m.similar = s.aboutPeer(finding.IsNode), true
 	default:
 		return nil
 	}
@@ -154,20 +154,20 @@ func labelMiss(m policy.Miss, labels policy.Labels, role string, p Party) miss {
 	key, ofNamespace := strings.CutPrefix(m.Key, policy.KeyNamespaceLabelPrefix)
 	values := strings.Split(m.Values, ",")
 	excludes := m.Operator == eventpb.Requirement_NOT_IN || m.Operator == eventpb.Requirement_DOES_NOT_EXIST
-	wants := &finding.Finding{Kind: finding.WantsLabel, Reason: map[bool]string{false: "with", true: "without"}[excludes]}
-	has := &finding.Finding{Kind: finding.HasLabel, Reason: role, Subject: p.String()}
+	wants := finding.Wants{Kind: finding.WantsLabel, Relation: map[bool]string{false: "with", true: "without"}[excludes]}
+	has := finding.Instead{Kind: finding.HasLabel, Role: role, Subject: p.String()}
 	for _, value := range values {
 		wants.Wanted = append(wants.Wanted, strings.TrimSuffix(key+"="+value, "="))
 	}
 	found, similar := closestLabel(labels, m.Key, values)
-	has.Found = []string{strings.TrimPrefix(found.Key, policy.KeyNamespaceLabelPrefix) + "=" + found.Value}
+	has.Label = strings.TrimPrefix(found.Key, policy.KeyNamespaceLabelPrefix) + "=" + found.Value
 	if found.Key == "" {
-		has.Kind, has.Found = finding.LacksLabel, []string{key}
+		has.Kind, has.Label = finding.LacksLabel, key
 	}
 	switch {
 	case m.Key == policy.KeyNamespace:
 		wants.Kind, wants.Wanted = finding.WantsNamespace, values
-		wants.Reason = map[bool]string{false: "in", true: "outside"}[excludes]
+		wants.Relation = map[bool]string{false: "in", true: "outside"}[excludes]
 		has.Kind, has.Name = finding.HasNamespace, found.Value
 	case ofNamespace && found.Key == "":
 		wants.Kind, has.Kind = finding.WantsNamespaceLabel, finding.NamespaceLacks
@@ -222,8 +222,8 @@ func (s *missSearch) portMisses(r *policy.Rule) []miss {
 		return nil
 	}
 	m := miss{
-		wants: &finding.Finding{Kind: finding.WantsPort},
-		has:   &finding.Finding{Kind: finding.HasPort, Port: portText(s.port, s.protocol)},
+		wants: finding.Wants{Kind: finding.WantsPort},
+		has:   finding.HasPort{Port: portText(s.port, s.protocol)},
 		far:   s.port != dnsPort, // a rule for DNS alone was not meant
 	}
 	for _, p := range r.Ports {
@@ -237,10 +237,10 @@ func (s *missSearch) portMisses(r *policy.Rule) []miss {
 			return nil
 		}
 		if service, port := s.serviceAt(p); port != 0 {
-			m.has = ofService(finding.HasTargetPort, service)
-			m.has.Port, m.has.TargetPort = portText(port, s.protocol), portText(s.port, s.protocol)
+			m.has = finding.HasTargetPort{Service: service.String(), Port: portText(port, s.protocol), TargetPort: portText(s.port, s.protocol)}
+			m.similar = true
 		}
-		m.similar = m.similar || hasNumber || m.has.Kind == finding.HasTargetPort
+		m.similar = m.similar || hasNumber
 		m.far = m.far && p.First == dnsPort
 		m.wants.Wanted = append(m.wants.Wanted, text)
 	}

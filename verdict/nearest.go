@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"slices"
 
-	"github.com/varve-net/varve/api/findingpb"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/policy"
@@ -18,7 +17,7 @@ type NearestRule struct {
 	// Missing says why it does not allow it, as the rest of sentences about the other party: "has no label db-access".
 	Missing []policy.Miss
 	// Findings say the same with fields. For each miss, one has what the rule wants, and the next what is there.
-	Findings []*findingpb.Finding
+	Findings []finding.Finding
 }
 
 // NearestMiss finds the rule that would allow a direction but for one label, namespace, address, name, port or protocol.
@@ -77,10 +76,11 @@ type candidate struct {
 
 // miss is a condition that a connection fails.
 type miss struct {
-	label      policy.Miss // if it is about one
-	wants, has *finding.Finding
-	similar    bool // the two values look like a mistake
-	far        bool // the rule is about something else
+	label   policy.Miss // if it is about one
+	wants   finding.Wants
+	has     finding.Finding
+	similar bool // the two values look like a mistake
+	far     bool // the rule is about something else
 }
 
 // costOf counts misses. One that is far counts as several.
@@ -125,7 +125,7 @@ func (s *missSearch) nearest() NearestRule {
 	})
 	out := NearestRule{Rule: best.rule}
 	for _, m := range best.misses {
-		m.wants.Direction, m.wants.Denying = s.direction.String(), finding.Strings(best.rule.Policy)
+		m.wants.Direction, m.wants.Policy = s.direction.String(), best.rule.Policy.String()
 		out.Findings = append(out.Findings, m.wants, m.has)
 		m.label.Text = cmp.Or(m.label.Text, "does not fit the rule")
 		out.Missing = append(out.Missing, m.label)

@@ -52,23 +52,21 @@ func (r resolver) pingAt(q Question, c client, n *fsm.Node, x *fsm.Service, f fs
 		}
 	}
 	owner, owned := r.view.Announcer(f.Addr)
-	byNode := func(kind, node string) *finding.Finding {
-		return &finding.Finding{Kind: kind, Nodes: []string{node}, Server: f.Addr.String(), Service: x.Ref.String()}
+	byNode := func(kind finding.Kind[finding.Ping], node string) finding.Ping {
+		return finding.Ping{Kind: kind, Node: node, Server: f.Addr.String(), Service: x.Ref.String()}
 	}
 	switch {
 	case c.node != nil && owned && owner.Node == c.node.Name:
 		return a.conclude(ResultNoPort, byNode(finding.PingOfOwner, owner.Node))
 	case !limits.ServedOn(n.PeerLabels()):
-		elsewhere := wantedBy(finding.OtherNodes, x, limits.Nodes)
-		elsewhere.Reason = "ping"
-		return a.conclude(ResultNoService, elsewhere)
+		return a.conclude(ResultNoService, finding.OtherNodes{Service: x.Ref.String(), Labels: limits.Nodes, Traffic: "ping"})
 	case choice.Ranges && limits.Deny == inRanges(from, x.SourceRanges):
-		return a.conclude(ResultSourceRange, ofService(finding.PingRange, x.Ref))
+		return a.conclude(ResultSourceRange, stateOf(finding.PingRange, x.Ref))
 	case choice.Local && len(choice.Backends) == 0:
 		return a.conclude(ResultNoLocalBackend, noLocalBackend(x, n))
 	}
 	if choice.Ranges && limits.Deny && !from.Addr.IsValid() {
-		a.assume(wantedBy(finding.NotInRange, x, finding.Strings(x.SourceRanges...)...))
+		a.assume(rangesOf(finding.NotInRange, x))
 	}
 	return a.conclude(ResultAllowed, byNode(finding.PingAnswered, n.Name))
 }
@@ -83,7 +81,7 @@ func (r resolver) pingPolicy(q Question, c client, answered *Answer) (*Answer, e
 	a.Evidence = append(a.Evidence, answered.Evidence...)
 	a.assume(answered.Assumptions...)
 	if c.scope == abi.ScopeInside {
-		a.assume(&finding.Finding{Kind: finding.PingLeaves, Server: q.To.Addr.String()})
+		a.assume(finding.Address{Kind: finding.PingLeaves, Server: q.To.Addr.String()})
 	}
 	return a, nil
 }

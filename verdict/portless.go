@@ -138,5 +138,5 @@ func (r resolver) assumePortless(a *Answer) {
 	if from == nil || a.To.Endpoint != nil || isOwnNode(r.view, from, a.To, a.To.Addr) {
 		return
 	}
-	a.assume(ofNode(finding.Masqueraded, from.Node))
+	a.assume(finding.NodeSetting{Kind: finding.Masqueraded, Node: from.Node})
 }

@@ -41,7 +41,7 @@ func (p Probe) Question(view fsm.View) (Question, bool, error) {
 }
 
 // probe adds a failed health check to an answer, if policy denies its probes. Then it returns findings that say so.
-func (r resolver) probe(a *Answer, p Probe) ([]*finding.Finding, error) {
+func (r resolver) probe(a *Answer, p Probe) ([]finding.Finding, error) {
 	q, checked, err := p.Question(r.view)
 	var got *Answer
 	if checked {
@@ -64,7 +64,6 @@ func (r resolver) probe(a *Answer, p Probe) ([]*finding.Finding, error) {
 	for _, i := range s.Isolated {
 		a.cite(i.Revision, "policy %s stops the health check of %s", i.Policy, p.Backend)
 	}
-	denied := ofNode(finding.ProbesDenied, p.Node)
-	denied.Port = fmt.Sprint(q.Port)
+	denied := finding.ProbesDenied{Node: p.Node, Port: fmt.Sprint(q.Port)}
 	return append(finding.Of(denied), got.Conclusion...), nil
 }

@@ -34,7 +34,7 @@ const dnsPort = 53
 // lookup is the verdict on a client's DNS query.
 type lookup struct {
 	Query
-	why      []*finding.Finding // the query is refused or dropped
+	why      []finding.Finding // the query is refused or dropped
 	evidence []Evidence
 	// allows reports whether the proxy lets a query for another name pass.
 	allows func(name string) (bool, error)
@@ -53,10 +53,9 @@ func (r resolver) lookUp(q Question, a *Answer) error {
 		return err
 	}
 	a.Name.Query = l.Query
-	bySelected := func(kind string) *finding.Finding {
-		f := ofClient(kind, q, a.Name.Asked)
-		f.Allowing = finding.Strings(a.Name.Selected...)
-		return f
+	client := q.From.String()
+	notOpened := func(kind finding.Kind[finding.NotOpened]) finding.NotOpened {
+		return finding.NotOpened{Kind: kind, Client: client, Name: withoutDot(a.Name.Asked), Allowing: finding.Strings(a.Name.Selected...)}
 	}
 	allows := func(rule Rule) bool { return !rule.Section.Denies() && !rule.Section.Passes() }
 	lacksAddress := a.Result == ResultPolicy && a.Egress.ByName && !a.Name.Judged.IsValid()
@@ -64,19 +63,26 @@ func (r resolver) lookUp(q Question, a *Answer) error {
 	switch {
 	case l.Query == QueryRefused, l.Query == QueryDropped && (a.Allowed() || waits):
 		if a.Allowed() {
-			a.assume(ofClient(finding.KnownAddress, q, ""))
+			a.assume(finding.Resolver{Kind: finding.KnownAddress, Client: client})
 		}
 		a.Evidence = append(a.Evidence, l.evidence...)
 		a.conclude(ResultDNSRefused, l.why...)
 	case l.Query == QueryDropped:
-		a.assume(&finding.Finding{Kind: finding.LookupDenied, Because: l.why})
+		a.assume(finding.DNSQuery{Kind: finding.LookupDenied, Because: l.why})
 	case waits && l.Query == QueryUnchecked:
-		a.conclude(ResultNoDNSRule, bySelected(finding.NoDNSRule))
+		a.conclude(ResultNoDNSRule, notOpened(finding.NoDNSRule))
 	case waits:
-		a.conclude(ResultNotLookedUp, bySelected(finding.NotLookedUp))
+		a.conclude(ResultNotLookedUp, notOpened(finding.NotLookedUp))
 	}
 	return nil
 }
+
+// noLookup returns the finding that the client of a question cannot look up a name.
+func noLookup(kind finding.Kind[finding.NoLookup], q Question, name string) finding.NoLookup {
+	return finding.NoLookup{Kind: kind, Client: q.From.String(), Name: withoutDot(name)}
+}
+
+func withoutDot(name string) string { return strings.TrimSuffix(name, ".") }
 
 // ndots is the option of Kubernetes: a name with fewer dots is first tried with each search domain.
 const ndots = 5
@@ -104,12 +110,12 @@ func (l *lookup) search(q Question, a *Answer) error {
 			continue
 		case needsDomain:
 			l.Query = QueryRefused
-			stops := ofClient(finding.SearchStops, q, dialled)
-			stops.Found = []string{tried}
+			stops := noLookup(finding.SearchStops, q, dialled)
+			stops.Tried = tried
 			l.why = finding.Of(stops)
-			a.assume(&finding.Finding{Kind: finding.GoResolver})
+			a.assume(finding.GoResolver)
 		default:
-			a.assume(&finding.Finding{Kind: finding.Musl, Client: q.From.String(), Found: []string{tried}})
+			a.assume(finding.Resolver{Kind: finding.Musl, Client: q.From.String(), Tried: tried})
 		}
 		break
 	}
@@ -136,7 +142,7 @@ func (l *lookup) citeRules(q Question, name string, rules []Rule) {
 	for _, rule := range rules {
 		l.evidence = append(l.evidence, Evidence{rule.Revision, fmt.Sprintf("egress: rule %s decides about DNS queries", rule)})
 	}
-	refused := ofClient(finding.NameRefused, q, name)
+	refused := noLookup(finding.NameRefused, q, name)
 	refused.Denying = finding.Strings(rules...)
 	l.why = finding.Of(refused)
 }
@@ -154,8 +160,8 @@ func (r resolver) anyServer(q Question, a *Answer) (*lookup, error) {
 	case closed != nil:
 		l.Query = QueryDropped
 		l.cite(policy.Egress, closed, q.From)
-		shut := ofClient(finding.DNSPortShut, q, a.Name.Asked)
-		shut.Port, shut.Because = portText(dnsPort, policy.ProtoUDP), finding.Of(closed.Denial())
+		shut := noLookup(finding.DNSPortShut, q, a.Name.Asked)
+		shut.Port, shut.Because = portText(dnsPort, policy.ProtoUDP), finding.Of(closed.ground())
 		l.why = finding.Of(shut)
 	case query == QueryRefused:
 		l.citeRules(q, a.Name.Asked, rules)
@@ -214,12 +220,12 @@ func (r resolver) portClosed(q Question, a *Answer) (*Side, error) {
 	closedByDefault := !opens && world.Egress.Reason != ByRule
 	if (deniesAll && !tierOpens) || closedByDefault {
 		if opensTCP {
-			a.assume(&finding.Finding{Kind: finding.DNSOverTCP})
+			a.assume(finding.DNSOverTCP)
 		}
 		return &world.Egress, nil
 	}
 	if a.Allowed() && a.Name.Query == QueryUnchecked {
-		a.assume(ofClient(finding.UnknownDNS, q, ""))
+		a.assume(finding.Resolver{Kind: finding.UnknownDNS, Client: q.From.String()})
 	}
 	return nil, nil
 }

@@ -78,7 +78,7 @@ func (r resolver) reach(q Question) (*Answer, error) {
 		return nil, err
 	}
 	if q.To.Name != dialled.Name {
-		a.assume(&finding.Finding{Kind: finding.SearchDomain, Client: q.From.String(), Found: finding.Strings(dialled), Name: q.To.String()})
+		a.assume(finding.Resolver{Kind: finding.SearchDomain, Client: q.From.String(), Tried: dialled.String(), Name: q.To.String()})
 	}
 	if hostless {
 		a.assumeHost(q.Request.Host)
@@ -125,7 +125,7 @@ func (r resolver) name(q Question) (*Answer, error) {
 	}
 	noAddress := a.Service == nil && !a.Name.Judged.IsValid()
 	if noAddress && (a.Allowed() || a.Result == ResultPolicy) {
-		a.assume(&finding.Finding{Kind: finding.NoAddress, Name: q.To.String()})
+		a.assume(finding.Resolver{Kind: finding.NoAddress, Name: q.To.String()})
 	}
 	return a, nil
 }
@@ -211,11 +211,11 @@ func (r resolver) address(q Question) (*Answer, error) {
 		return a, nil
 	}
 	if settings := r.view.Settings(); node != nil && hasPorts(q.Protocol) {
-		a.assume(&finding.Finding{Kind: finding.Portmap})
+		a.assume(finding.Portmap)
 	} else if node == nil && (settings.ServiceIPv4.Contains(to) || settings.ServiceIPv6.Contains(to)) {
-		a.assume(&finding.Finding{Kind: finding.UnusedIP, Server: to.String()})
+		a.assume(finding.Address{Kind: finding.UnusedIP, Server: to.String()})
 	} else if node == nil && c.scope == abi.ScopeOutside && len(a.Assumptions) == 0 {
-		a.assume(&finding.Finding{Kind: finding.NoEndInCluster})
+		a.assume(finding.NoEndInCluster)
 	}
 	return a, nil
 }
@@ -230,17 +230,15 @@ func (r resolver) loopback(q Question) (*Answer, error) {
 			return r.service(q, x, c, []fsm.Frontend{f})
 		}
 		a.cite(x.Revision, "service %s gets its node port", x.Ref)
-		a.assume(ofClient(finding.OwnListener, q, ""))
-		f := ofService(finding.OwnLoopback, x.Ref)
-		f.Client, f.Server = q.From.String(), q.To.String()
-		f.Port = fmt.Sprint(q.Port)
+		a.assume(finding.OwnListener{Client: q.From.String()})
+		f := finding.OwnLoopback{Client: q.From.String(), Server: q.To.String(), Service: x.Ref.String(), Port: fmt.Sprint(q.Port)}
 		return a.conclude(ResultNoService, f), nil
 	}
 	if f, ok := r.hostFrontendAt(q.To.Addr, q, c.node); ok && q.From.Endpoint == nil {
 		return r.hostPort(q, c, c.node, f)
 	}
-	a.assume(&finding.Finding{Kind: finding.IsLoopback, Server: q.To.String()})
-	return a.conclude(ResultAllowed, ofClient(finding.Loopback, q, "")), nil
+	a.assume(finding.Address{Kind: finding.IsLoopback, Server: q.To.String()})
+	return a.conclude(ResultAllowed, finding.Loopback{Client: q.From.String()}), nil
 }
 
 // vacant ends the answer if the destination, which is no endpoint and no node, is in a node's range for containers.
@@ -249,9 +247,9 @@ func (r resolver) vacant(a *Answer) {
 	for n := range r.view.Nodes() {
 		if !n.Left && slices.ContainsFunc(n.EndpointCIDRs, func(p netip.Prefix) bool { return p.Contains(addr) && addr != p.Addr().Next() }) {
 			if a.Allowed() {
-				a.assume(&finding.Finding{Kind: finding.OtherOwner})
+				a.assume(finding.OtherOwner)
 			}
-			a.conclude(ResultNoEndpoint, &finding.Finding{Kind: finding.NoEndpoint, Server: addr.String(), Nodes: []string{n.Name}})
+			a.conclude(ResultNoEndpoint, finding.NoEndpoint{Server: addr.String(), Node: n.Name})
 			return
 		}
 	}
@@ -267,11 +265,11 @@ func (r resolver) unassigned(a *Answer, c client) {
 	}
 	a.cite(pool.Revision, "%s has %s", pool, addr)
 	if c.scope != abi.ScopeOutside {
-		a.assume(&finding.Finding{Kind: finding.UnusedPoolIP, Server: addr.String(), Name: pool.String()})
+		a.assume(finding.Address{Kind: finding.UnusedPoolIP, Server: addr.String(), Pool: pool.String()})
 		return
 	}
-	a.assume(&finding.Finding{Kind: finding.OtherOwner})
-	a.conclude(ResultNoService, &finding.Finding{Kind: finding.Unassigned, Server: addr.String(), Name: pool.String()})
+	a.assume(finding.OtherOwner)
+	a.conclude(ResultNoService, finding.Address{Kind: finding.Unassigned, Server: addr.String(), Pool: pool.String()})
 }
 
 // policy is the last step.
@@ -293,11 +291,11 @@ func (r resolver) policy(q Question) (*Answer, error) {
 	a.Ingress = arrives.Ingress
 	a.cite(own.Revision, "ingress: at other nodes, %s has the address of its node %s", a.From, own.Name)
 	if source.Identity != 0 {
-		a.assume(&finding.Finding{Kind: finding.Unmanaged, Subject: a.From.String()})
+		a.assume(finding.Source{Kind: finding.Unmanaged, Subject: a.From.String()})
 		return a.concludePolicy(), nil
 	}
 	if a.concludePolicy(); a.Egress.Allowed && (!a.Ingress.Allowed || a.Ingress.Audited) {
-		a.add(&finding.Finding{Kind: finding.AsRemoteNode, Subject: a.From.String(), Nodes: []string{own.Name}})
+		a.add(finding.Source{Kind: finding.AsRemoteNode, Subject: a.From.String(), Nodes: []string{own.Name}})
 	}
 	return a, nil
 }
@@ -344,7 +342,7 @@ func (r resolver) isNamed(a *Answer, own *fsm.Node, source *Party) bool {
 		return false
 	}
 	if !slices.Contains(other.TunnelAddresses, a.To.Addr) {
-		a.assume(&finding.Finding{
+		a.assume(finding.Source{
 			Kind:    finding.OtherLink,
 			Server:  a.To.Addr.String(),
 			Nodes:   []string{own.Name, other.Name},
@@ -369,7 +367,7 @@ func (r resolver) released(a *Answer, node *fsm.Node) {
 	for _, addr := range addrs {
 		all, err := a.Lookups.Released(r.view, addr)
 		if err != nil && addr == a.To.Addr {
-			a.assume(&finding.Finding{Kind: finding.UnknownOwner, Detail: err.Error()})
+			a.assume(finding.Gap{Kind: finding.UnknownOwner, Detail: err.Error()})
 		}
 		for _, f := range all {
 			whole := node == nil && f.Kind != fsm.FrontendExternal // nothing else was at that address
@@ -377,14 +375,14 @@ func (r resolver) released(a *Answer, node *fsm.Node) {
 				continue
 			}
 			if a.Allowed() {
-				a.assume(&finding.Finding{Kind: finding.OtherListener})
+				a.assume(finding.OtherListener)
 			}
 			a.cite(f.Revision, "service %s loses %s, port %s", f.Service, a.To.Addr, portText(f.Port, f.Protocol))
 			what := finding.AddressLost
 			if _, exists := r.view.Service(f.Service); !exists {
 				what = finding.AddressDeleted
 			}
-			a.conclude(ResultNoService, ofService(what, f.Service))
+			a.conclude(ResultNoService, stateOf(what, f.Service))
 			return
 		}
 	}
@@ -405,10 +403,9 @@ func (r resolver) unanswered(q Question, service fsm.ServiceRef) *Answer {
 func (r resolver) noPort(q Question, x *fsm.Service) *Answer {
 	a := r.unanswered(q, x.Ref)
 	a.cite(x.Revision, "service %s gets its ports", x.Ref)
-	f := ofService(finding.NoPort, x.Ref)
-	f.Port = portText(q.Port, q.Protocol)
+	f := finding.NoPort{Service: x.Ref.String(), Port: portText(q.Port, q.Protocol)}
 	for _, p := range x.Set.Ports {
-		f.Wanted = append(f.Wanted, portText(uint16(p.Port), uint8(p.Protocol)))
+		f.Ports = append(f.Ports, portText(uint16(p.Port), uint8(p.Protocol)))
 	}
 	return a.conclude(ResultNoPort, f)
 }
@@ -428,7 +425,7 @@ func (r resolver) noService(q Question) (*Answer, error) {
 	}
 	a := r.unanswered(q, q.To.Service)
 	a.cite(deleted, "service %s is deleted", q.To.Service)
-	return a.conclude(ResultNoService, ofService(finding.ServiceDeleted, q.To.Service)), nil
+	return a.conclude(ResultNoService, stateOf(finding.ServiceDeleted, q.To.Service)), nil
 }
 
 func hasPorts(protocol uint8) bool {

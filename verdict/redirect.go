@@ -38,7 +38,7 @@ func (r resolver) redirected(q Question, d recorded.Dialled) (*recorded.Redirect
 func byRedirect(redirect *recorded.Redirect, a *Answer, err error) (*Answer, error) {
 	if err == nil {
 		a.cite(redirect.Revision, "%s leads to a pod on the client's node", redirect)
-		a.assume(&finding.Finding{Kind: finding.Redirected, Name: redirect.Key(), Server: a.To.String()})
+		a.assume(finding.Redirected{Name: redirect.Key(), Server: a.To.String()})
 	}
 	return a, err
 }

@@ -5,8 +5,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/varve-net/varve/api/findingpb"
-	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/policy"
 	"github.com/varve-net/varve/verdict/finding"
@@ -79,35 +77,19 @@ type Evidence struct {
 }
 
 // conclude sets the result, and the findings that explain it.
-func (a *Answer) conclude(r Result, why ...*finding.Finding) *Answer {
+func (a *Answer) conclude(r Result, why ...finding.Finding) *Answer {
 	a.Result, a.Conclusion = r, why
-	a.Text = finding.Text(why...)
 	return a
 }
 
 // narrow gives an answer another result. A finding says why, before those of the earlier result.
-func (a *Answer) narrow(r Result, why *finding.Finding, earlier *Answer) *Answer {
+func (a *Answer) narrow(r Result, why finding.Finding, earlier *Answer) *Answer {
 	return a.conclude(r, append(finding.Of(why), earlier.Conclusion...)...)
 }
 
 // add continues the conclusion.
-func (a *Answer) add(more ...*finding.Finding) {
+func (a *Answer) add(more ...finding.Finding) {
 	a.conclude(a.Result, slices.Concat(a.Conclusion, more)...)
-}
-
-// ofService returns a finding that names only a service.
-func ofService(kind string, ref fsm.ServiceRef) *finding.Finding {
-	return &finding.Finding{Kind: kind, Service: ref.String()}
-}
-
-// ofNode returns a finding that names only a node.
-func ofNode(kind, node string) *finding.Finding {
-	return &finding.Finding{Kind: kind, Nodes: []string{node}}
-}
-
-// ofClient returns a finding about the client of a question, and a DNS name, which may be "".
-func ofClient(kind string, q Question, name string) *finding.Finding {
-	return &finding.Finding{Kind: kind, Client: q.From.String(), Name: strings.TrimSuffix(name, ".")}
 }
 
 // outcome is "allowed" or "denied".
@@ -123,10 +105,9 @@ func (a *Answer) cite(revision log.Revision, format string, args ...any) {
 	a.Evidence = append(a.Evidence, Evidence{revision, fmt.Sprintf(format, args...)})
 }
 
-// assume adds to the caveat.
-func (a *Answer) assume(more ...*finding.Finding) {
+// assume adds to the assumptions.
+func (a *Answer) assume(more ...finding.Finding) {
 	a.Assumptions = slices.Concat(a.Assumptions, more)
-	a.Caveat = finding.Text(a.Assumptions...)
 }
 
 // assumeHost says which host a request without one has got, if a rule looks at it.
@@ -137,14 +118,14 @@ func (a *Answer) assumeHost(host string) {
 	switch {
 	case !looks(a.Egress) && !looks(a.Ingress):
 	case host != "":
-		a.assume(&finding.Finding{Kind: finding.HostHeader, Name: host})
+		a.assume(finding.HostHeader{Name: host})
 	case !a.Allowed():
-		a.assume(&finding.Finding{Kind: finding.NoHostHeader})
+		a.assume(finding.NoHostHeader)
 	}
 }
 
 // allowed is the conclusion of most answers, so they share it.
-var allowed = finding.Of(&finding.Finding{Kind: finding.Allowed})
+var allowed = finding.Of(finding.Allowed)
 
 // concludePolicy sets the result that follows from the two sides.
 func (a *Answer) concludePolicy() *Answer {
@@ -154,57 +135,53 @@ func (a *Answer) concludePolicy() *Answer {
 		subject Party
 		*Side
 	}{{policy.Egress, a.From, &a.Egress}, {policy.Ingress, a.To, &a.Ingress}} {
-		about := func(kind string) *finding.Finding {
-			return &finding.Finding{Kind: kind, Direction: d.name.String(), Subject: d.subject.String()}
+		direction, subject := d.name.String(), d.subject.String()
+		refusal := func(kind finding.Kind[finding.Refusal], wanted fmt.Stringer) finding.Refusal {
+			rules := finding.Strings(d.Rules...)
+			return finding.Refusal{Kind: kind, Direction: direction, Subject: subject, Denying: rules, Wanted: finding.Strings(wanted)}
 		}
 		switch {
 		case !d.Allowed && d.Reason == ByRequest:
-			f := about(finding.RequestRefused)
-			f.Denying, f.Wanted = finding.Strings(d.Rules...), finding.Strings(d.Requests)
-			return a.conclude(ResultRequestRefused, f)
+			return a.conclude(ResultRequestRefused, refusal(finding.RequestRefused, d.Requests))
 		case !d.Allowed && d.Reason == ByDNSName:
-			f := about(finding.QueryRefused)
-			f.Denying, f.Wanted = finding.Strings(d.Rules...), finding.Strings(d.Names)
-			return a.conclude(ResultDNSRefused, f)
+			return a.conclude(ResultDNSRefused, refusal(finding.QueryRefused, d.Names))
 		case !d.Allowed && d.Reason.closesProtocol():
-			f := about(finding.ProtocolDrops)
-			f.Port, f.Reason = portText(a.Port, a.Protocol), string(d.Reason)
-			return a.conclude(ResultProtocol, f)
+			port := portText(a.Port, a.Protocol)
+			return a.conclude(ResultProtocol, finding.ProtocolDrops{Direction: direction, Subject: subject, Port: port, Reason: string(d.Reason)})
 		case !d.Allowed:
-			f := about(finding.Denied)
-			f.Because = finding.Of(d.Denial())
-			return a.conclude(ResultPolicy, f)
+			return a.conclude(ResultPolicy, d.Denial(finding.Denied, d.name, d.subject))
 		case d.Audited && a.Result != ResultSomeRequests:
-			f := about(finding.Audited)
-			f.Because = finding.Of(d.Denial())
-			a.conclude(ResultAudited, f)
+			a.conclude(ResultAudited, d.Denial(finding.Audited, d.name, d.subject))
 		case d.Requests != nil && d.RequestAnswer == nil && !d.Audited:
-			f := about(finding.SomeRequests)
-			f.Allowing, f.Wanted = finding.Strings(d.Rules...), finding.Strings(d.Requests)
-			a.conclude(ResultSomeRequests, f)
+			rules, requests := finding.Strings(d.Rules...), finding.Strings(d.Requests)
+			a.conclude(ResultSomeRequests, finding.SomeRequests{Direction: direction, Subject: subject, Allowing: rules, Wanted: requests})
 		case d.Reason == Elsewhere:
-			a.assume(&finding.Finding{Kind: finding.OtherCluster, Name: d.subject.Endpoint.Cluster()})
+			a.assume(finding.OtherCluster{Name: d.subject.Endpoint.Cluster()})
 		}
 	}
 	return a
 }
 
 // Denial says what denies one direction, or would without audit mode.
-func (s *Side) Denial() *findingpb.Finding {
+func (s *Side) Denial(kind finding.Kind[finding.Denial], d policy.Direction, subject Party) finding.Denial {
+	return finding.Denial{Kind: kind, Direction: d.String(), Subject: subject.String(), Because: finding.Of(s.ground())}
+}
+
+func (s *Side) ground() finding.Ground {
 	if s.Reason == ByRule {
-		return &finding.Finding{Kind: finding.ByRule, Denying: finding.Strings(s.Rules...)}
+		return finding.Ground{Kind: finding.ByRule, Denying: finding.Strings(s.Rules...)}
 	}
 	var names []string
 	for _, i := range s.Isolated {
 		names = append(names, i.Policy.String())
 	}
 	if len(names) == 0 {
-		return &finding.Finding{Kind: finding.ByOtherwise, Reason: string(s.Reason)}
+		return finding.Ground{Kind: finding.ByOtherwise, Reason: string(s.Reason)}
 	}
 	if s.Reason == ProtocolClosed {
-		return &finding.Finding{Kind: finding.ByProtocol, Denying: names}
+		return finding.Ground{Kind: finding.ByProtocol, Denying: names}
 	}
-	return &finding.Finding{Kind: finding.ByIsolation, Denying: names}
+	return finding.Ground{Kind: finding.ByIsolation, Denying: names}
 }
 
 // portText returns a port as people write it: "80/TCP".

@@ -75,7 +75,7 @@ func (r resolver) serviceByName(q Question) (*Answer, error) {
 	}
 	a := r.unanswered(q, x.Ref)
 	a.cite(x.Revision, "service %s gets its addresses", x.Ref)
-	return a.conclude(ResultNoService, ofService(finding.NoFrontend, x.Ref)), nil
+	return a.conclude(ResultNoService, stateOf(finding.NoFrontend, x.Ref)), nil
 }
 
 // unbalanced answers for a service whose backends the client or another proxy chooses. If port is nil, the client
@@ -106,7 +106,7 @@ func (r resolver) service(q Question, x *fsm.Service, c client, frontends []fsm.
 	if _, ok := r.view.AdvertisesClusterIPs(x); !ok && c.scope == abi.ScopeOutside && frontends[0].Kind == fsm.FrontendCluster {
 		a := r.unanswered(q, x.Ref)
 		a.cite(x.Revision, "service %s gets its addresses", x.Ref)
-		return a.conclude(ResultNotAnnounced, ofService(finding.OnlyInside, x.Ref)), nil
+		return a.conclude(ResultNotAnnounced, stateOf(finding.OnlyInside, x.Ref)), nil
 	}
 	if f := frontends[0]; f.Kind == fsm.FrontendCluster {
 		if redirect, chosen := r.redirected(q, recorded.Dialled{Service: x.Ref, Addr: f.Addr, PortName: f.For.GetName()}); redirect != nil {
@@ -140,13 +140,13 @@ func (r resolver) service(q Question, x *fsm.Service, c client, frontends []fsm.
 	var err error
 	switch {
 	case !served:
-		a = r.unanswered(q, x.Ref).conclude(ResultNoService, wantedBy(finding.OtherNodes, x, limits.Nodes))
+		a = r.unanswered(q, x.Ref).conclude(ResultNoService, finding.OtherNodes{Service: x.Ref.String(), Labels: limits.Nodes})
 		a.cite(x.Revision, "service %s selects its nodes", x.Ref)
 	case last.Ranges && limits.Deny && inRanges(q.From, x.SourceRanges):
-		a = r.unanswered(q, x.Ref).conclude(ResultSourceRange, wantedBy(finding.RangeRefuses, x, finding.Strings(x.SourceRanges...)...))
+		a = r.unanswered(q, x.Ref).conclude(ResultSourceRange, rangesOf(finding.RangeRefuses, x))
 		a.cite(x.Revision, "service %s gets its source ranges", x.Ref)
 	case last.Ranges && !limits.Deny && !inRanges(q.From, x.SourceRanges):
-		a = r.unanswered(q, x.Ref).conclude(ResultSourceRange, wantedBy(finding.RangeLacks, x, finding.Strings(x.SourceRanges...)...))
+		a = r.unanswered(q, x.Ref).conclude(ResultSourceRange, rangesOf(finding.RangeLacks, x))
 		a.cite(x.Revision, "service %s gets its source ranges", x.Ref)
 	case len(chosen) == 0:
 		a, err = r.noBackend(q, x)
@@ -161,26 +161,24 @@ func (r resolver) service(q Question, x *fsm.Service, c client, frontends []fsm.
 	}
 	a.Evidence = append(a.Evidence, best.evidence...)
 	if a.Allowed() && last.Ranges && limits.Deny && !q.From.Addr.IsValid() {
-		a.assume(wantedBy(finding.NotInRange, x, finding.Strings(x.SourceRanges...)...))
+		a.assume(rangesOf(finding.NotInRange, x))
 	}
 	switch {
 	case a.Allowed() && best.unannounced != "":
-		f := ofService(finding.NotAnnounced, x.Ref)
-		f.Server, f.Detail = bestAddr.String(), best.unannounced
-		a.conclude(ResultNotAnnounced, f)
-		a.assume(&finding.Finding{Kind: finding.OtherRoute})
+		a.conclude(ResultNotAnnounced, finding.NotAnnounced{Service: x.Ref.String(), Server: bestAddr.String(), Detail: best.unannounced})
+		a.assume(finding.OtherRoute)
 	case a.Allowed() && best.assumed:
-		a.assume(&finding.Finding{Kind: finding.NeedsRoute, Server: bestAddr.String()})
+		a.assume(finding.Address{Kind: finding.NeedsRoute, Server: bestAddr.String()})
 	case a.Allowed() && q.From.Endpoint == nil && c.node != nil:
-		a.assume(&finding.Finding{Kind: finding.NoSocketLB})
+		a.assume(finding.NoSocketLB)
 	}
 	if a.Allowed() && c.scope == abi.ScopeOutside {
-		a.assume(&finding.Finding{Kind: finding.HostRules})
+		a.assume(finding.HostRules)
 	}
 	for _, n := range best.nodes {
 		if found := r.view.Condition(n.Name); found.Wrong != "" && best.unannounced == "" && !best.assumed {
 			a.cite(found.Revision, "node %s does not follow the log", n.Name)
-			a.assume(&finding.Finding{Kind: finding.NodeBehind, Nodes: []string{n.Name}, Detail: found.Wrong})
+			a.assume(finding.Gap{Kind: finding.NodeBehind, Nodes: []string{n.Name}, Detail: found.Wrong})
 		}
 	}
 	kubeProxy(q, a, best.nodes)
@@ -197,7 +195,7 @@ func kubeProxy(q Question, a *Answer, nodes []*fsm.Node) {
 	if slices.ContainsFunc(nodes, func(n *fsm.Node) bool { return n.Name == q.KubeProxyNode }) {
 		kind = finding.KubeProxy
 	}
-	a.assume(ofNode(kind, q.KubeProxyNode))
+	a.assume(finding.NodeSetting{Kind: kind, Node: q.KubeProxyNode})
 }
 
 // inRanges reports whether a client is in one of the ranges. A client without an address is only in a whole family.
@@ -246,9 +244,8 @@ func (r resolver) backends(q Question, x *fsm.Service, c client, chosen []projec
 	a.checkTargetPort(x)
 	a.cite(judged.Revision, "%s is a backend of service %s", judged.Addr, x.Ref)
 	if n := len(denied); n > 0 && n < len(about.Backends) {
-		f := ofService(finding.SomeBackends, x.Ref)
+		f := finding.SomeBackends{Service: x.Ref.String(), Denied: finding.Strings(denied...)}
 		f.Count, f.Total = uint64(n), uint64(len(about.Backends))
-		f.Found = finding.Strings(denied...)
 		a.narrow(ResultSomeBackends, f, shown)
 	}
 	return &a, nil
@@ -265,7 +262,7 @@ func (a *Answer) checkTargetPort(x *fsm.Service) {
 	}
 	port := &eventpb.ServicePort{Protocol: uint32(a.Protocol), TargetPort: uint32(a.Port)}
 	if warning := TargetPortWarning(x.Ref, port, backends); warning != "" {
-		a.assume(&finding.Finding{Kind: finding.Undeclared, Service: x.Ref.String(), Server: a.To.String(), Detail: warning})
+		a.assume(finding.Undeclared{Service: x.Ref.String(), Server: a.To.String(), Detail: warning})
 	}
 }
 
@@ -292,13 +289,13 @@ func (r resolver) noBackend(q Question, x *fsm.Service) (*Answer, error) {
 	for l := range r.view.BackendListsOf(x.Ref) {
 		a.cite(l.Revision, "the backends of service %s change", x.Ref)
 	}
-	var states, blocked []*finding.Finding
+	var states, blocked []finding.Finding
 	for l, b := range r.view.BackendsOf(x.Ref) {
-		state := &finding.Finding{Kind: finding.BackendUnfit, Service: x.Ref.String(), Found: finding.Strings(b.Addr)}
+		state := finding.Backend{Kind: finding.BackendUnfit, Service: x.Ref.String(), Address: b.Addr.String()}
 		switch {
 		case b.Dead:
 			node := r.view.MachineOf(l, b)
-			state.Kind, state.Nodes = finding.BackendDead, []string{node}
+			state.Kind, state.Node = finding.BackendDead, node
 			a.cite(b.Revision, "the machine of node %s does not answer", node)
 		case b.FailedBy != "":
 			state.Kind = finding.BackendUnhealthy
@@ -314,25 +311,27 @@ func (r resolver) noBackend(q Question, x *fsm.Service) (*Answer, error) {
 		}
 		states = append(states, state)
 	}
+	f := finding.NoBackends{Kind: finding.NoBackend, Service: x.Ref.String()}
 	switch {
 	case len(states) > 0:
-		f := ofService(finding.NoReadyBackend, x.Ref)
-		f.Because = states[:min(len(states), maxListed)]
-		f.Count = uint64(len(states) - len(f.Because))
-		return a.conclude(ResultNoBackend, append(finding.Of(f), blocked...)...), nil
+		f.Kind, f.Backends = finding.NoReadyBackend, states[:min(len(states), maxListed)]
+		f.More = uint64(len(states) - len(f.Backends))
 	case x.Set.SelectEndpoints && len(x.Set.Selector) > 0:
-		return a.conclude(ResultNoBackend, ofService(finding.SelectsNothing, x.Ref)), nil
+		f.Kind = finding.SelectsNothing
 	}
-	return a.conclude(ResultNoBackend, ofService(finding.NoBackend, x.Ref)), nil
+	return a.conclude(ResultNoBackend, append(finding.Of(f), blocked...)...), nil
 }
 
-// wantedBy returns a finding about what a service asks for.
-func wantedBy(kind string, x *fsm.Service, wanted ...string) *finding.Finding {
-	return &finding.Finding{Kind: kind, Service: x.Ref.String(), Wanted: wanted}
+func stateOf(kind finding.Kind[finding.ServiceState], ref fsm.ServiceRef) finding.ServiceState {
+	return finding.ServiceState{Kind: kind, Service: ref.String()}
 }
 
-func noLocalBackend(x *fsm.Service, n *fsm.Node) *finding.Finding {
-	return &finding.Finding{Kind: finding.NoLocalBackend, Service: x.Ref.String(), Nodes: []string{n.Name}}
+func rangesOf(kind finding.Kind[finding.SourceRanges], x *fsm.Service) finding.SourceRanges {
+	return finding.SourceRanges{Kind: kind, Service: x.Ref.String(), Ranges: finding.Strings(x.SourceRanges...)}
+}
+
+func noLocalBackend(x *fsm.Service, n *fsm.Node) finding.Finding {
+	return finding.NoBackends{Kind: finding.NoLocalBackend, Service: x.Ref.String(), Node: n.Name}
 }
 
 // list joins the first few items, and counts the others.

@@ -20,7 +20,7 @@ func (r resolver) doubtSource(a *Answer, source Party, who, what string) error {
 	q.From = source
 	other, err := r.ask(q)
 	if err == nil && other.Ingress.Allowed != a.Ingress.Allowed {
-		a.assume(&finding.Finding{Kind: finding.OtherSource, Subject: who, Detail: what, Reason: other.outcome()})
+		a.assume(finding.Gap{Kind: finding.OtherSource, Subject: who, Detail: what, Reason: other.outcome()})
 	}
 	return err
 }

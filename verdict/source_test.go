@@ -8,6 +8,7 @@ import (
 	"github.com/varve-net/varve/internal/testkit/testevent"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/verdict"
+	"github.com/varve-net/varve/verdict/finding"
 )
 
 func TestSourceThatAnotherProgramChooses(t *testing.T) {
@@ -43,9 +44,9 @@ func TestSourceThatAnotherProgramChooses(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		doubts := strings.Contains(a.Caveat, "may give the client")
-		if !a.Allowed() || doubts != (c.doubt != "") || !strings.Contains(a.Caveat, c.doubt) {
-			t.Errorf("%v: %s; caveat: %s", c, a.Text, a.Caveat)
+		doubts := strings.Contains(finding.Text(a.Assumptions...), "may give the client")
+		if !a.Allowed() || doubts != (c.doubt != "") || !strings.Contains(finding.Text(a.Assumptions...), c.doubt) {
+			t.Errorf("%v: %s; caveat: %s", c, finding.Text(a.Conclusion...), finding.Text(a.Assumptions...))
 		}
 	}
 }

@@ -22,12 +22,12 @@ import (
 	"net/netip"
 	"slices"
 
-	"github.com/varve-net/varve/api/findingpb"
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/policy"
 	"github.com/varve-net/varve/projections"
+	"github.com/varve-net/varve/verdict/finding"
 )
 
 // Errors of this package.
@@ -120,13 +120,10 @@ type Answer struct {
 
 	// The other fields are set only by [Reach].
 
-	// Result says in a stable word what happens to the connection, and Text says it in a sentence.
+	// Result says in a stable word what happens to the connection.
 	Result Result
-	Text   string
-	// Caveat says what the answer assumes because the log cannot know it. It is often empty.
-	Caveat string
-	// Conclusion and Assumptions are what Text and Caveat say, with fields. Do not change them.
-	Conclusion, Assumptions []*findingpb.Finding
+	// Conclusion says why. Assumptions say what the log cannot know, and may have a [finding.Gap]. Do not change them.
+	Conclusion, Assumptions []finding.Finding
 	// Service is set if the client dials a service. If it has backends, the Question and both sides are those of
 	// Service.Judged.
 	Service *Service

@@ -61,6 +61,7 @@ type Finding struct {
 	Command       string     `protobuf:"bytes,25,opt,name=command,proto3" json:"command,omitempty"`
 	Block         string     `protobuf:"bytes,26,opt,name=block,proto3" json:"block,omitempty"` // lines that belong below the text: a diff, a manifest, or commands
 	Because       []*Finding `protobuf:"bytes,27,rep,name=because,proto3" json:"because,omitempty"`
+	UntilUnixNs   int64      `protobuf:"varint,28,opt,name=until_unix_ns,json=untilUnixNs,proto3" json:"until_unix_ns,omitempty"` // the end of a period that begins at time_unix_ns
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -284,11 +285,18 @@ func (x *Finding) GetBecause() []*Finding {
 	return nil
 }
 
+func (x *Finding) GetUntilUnixNs() int64 {
+	if x != nil {
+		return x.UntilUnixNs
+	}
+	return 0
+}
+
 var File_api_findingpb_finding_proto protoreflect.FileDescriptor
 
 const file_api_findingpb_finding_proto_rawDesc = "" +
 	"\n" +
-	"\x1bapi/findingpb/finding.proto\x12\x10varve.finding.v1\"\xb9\x05\n" +
+	"\x1bapi/findingpb/finding.proto\x12\x10varve.finding.v1\"\xdd\x05\n" +
 	"\aFinding\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x12\n" +
 	"\x04part\x18\x02 \x01(\tR\x04part\x12\x12\n" +
@@ -319,7 +327,8 @@ const file_api_findingpb_finding_proto_rawDesc = "" +
 	"\x06detail\x18\x18 \x01(\tR\x06detail\x12\x18\n" +
 	"\acommand\x18\x19 \x01(\tR\acommand\x12\x14\n" +
 	"\x05block\x18\x1a \x01(\tR\x05block\x123\n" +
-	"\abecause\x18\x1b \x03(\v2\x19.varve.finding.v1.FindingR\abecauseB*Z(github.com/varve-net/varve/api/findingpbb\x06proto3"
+	"\abecause\x18\x1b \x03(\v2\x19.varve.finding.v1.FindingR\abecause\x12\"\n" +
+	"\runtil_unix_ns\x18\x1c \x01(\x03R\vuntilUnixNsB*Z(github.com/varve-net/varve/api/findingpbb\x06proto3"
 
 var (
 	file_api_findingpb_finding_proto_rawDescOnce sync.Once

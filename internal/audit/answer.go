@@ -6,78 +6,107 @@ import (
 	"strings"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/kit/api/states"
+	"github.com/varve-net/varve/log"
+	"github.com/varve-net/varve/verdict"
 	"github.com/varve-net/varve/verdict/finding"
 )
 
-// The code in answer*.go completes the response to `audit why`. It reads only the response. So after a team's filter has taken
-// fields out, the same function makes the answer that the team may see.
+// The code in answer*.go makes the report of `audit why` from its facts, and reads nothing. The first line, the causes and the
+// remedies follow from the facts in the response. So after a team's filter has taken fields out, the same code makes the
+// report that the team may see.
 
-// CompleteAnswer adds the first line, the causes and the remedies to the findings, ranks them, and fills the fields that have
-// their sentences.
-func CompleteAnswer(w *varvev1.WhyResponse) {
-	first := headline(w)
-	all := finding.Without(w.Findings, finding.Headline, finding.Cause, finding.Remedy)
-	changes := slices.DeleteFunc(slices.Clone(w.Findings), func(f *finding.Finding) bool { return !slices.Contains(given, f.Kind) })
-	if finding.First(changes, finding.AfterGap) == nil || len(w.Diagnosis.GetCauses()) > 0 {
-		changes = slices.Concat(answerCauses(w, first.TimeUnixNs), foundLate(w), changes)
+// answerOf returns the response for an investigation.
+func answerOf(view fsm.View, found *Investigation, j states.Judgement) *varvev1.WhyResponse {
+	w := investigationResponse(view, found)
+	w.Outcome, w.Reason = j.Outcome, string(j.Result)
+	explanation := found.explanation()
+	isRecorder := finding.Recorder.In(j.Report.Findings)
+	switch {
+	case j.Result == verdict.ResultLockdown: // the flip is about what the log allows, and would name a wrong cause
+		w.Flip, w.Evidence.Failing, w.Evidence.Disagrees = nil, false, false
+		explanation = finding.Without(explanation, finding.Rule, finding.Failure)
+	case w.Evidence.Failing && !isRecorder: // the agent knows what the client experiences
+		w.Outcome = found.Outcome.String()
+	case j.Outcome == states.Allowed && len(found.Evidence.Silent) > 0: // the connection may fail there
+		explanation = slices.DeleteFunc(explanation, func(f finding.Finding) bool { return finding.KindOf(f) == string(finding.FlowsMissing) })
+		explanation = append(explanation, finding.Gap{Kind: finding.EvidenceMissing, Nodes: found.Evidence.Silent})
 	}
-	w.Findings = finding.Rank(slices.Concat(finding.Of(first), all, changes, remedies(w.Diagnosis)))
-	text := func(parts ...finding.Part) string { return finding.Text(finding.In(w.Findings, parts...)...) }
-	w.Explanation = text(finding.Verdict)
-	w.Caveat = finding.Text(finding.In(all, finding.Caveat, finding.Lookup)...)
+	j.Report.Add(explanation...)
+	FillAnswer(w, j.Report)
+	return w
+}
+
+// FlowAnswer returns the response for a recorded flow. No gap changes its outcome, since the flow shows that.
+func FlowAnswer(view fsm.View, why *Why, j states.Judgement) *varvev1.WhyResponse {
+	w := whyResponse(view, why)
+	if len(j.Report.Gaps) == 0 {
+		j.Report = finding.Report{Findings: slices.Concat(why.Answer.Conclusion, why.Answer.Assumptions)}
+	}
+	j.Report.Add(why.explanation()...)
+	FillAnswer(w, j.Report)
+	return w
+}
+
+// FillAnswer gives a report its first line, causes and remedies, and fills the fields of the response from it.
+func FillAnswer(w *varvev1.WhyResponse, r finding.Report) {
+	first := headline(w, r.Findings)
+	changes := slices.DeleteFunc(finding.In(r.Findings, finding.Cause), followsFromResponse)
+	if !finding.Has(changes, finding.AfterGap) || len(w.Diagnosis.GetCauses()) > 0 {
+		changes = slices.Concat(answerCauses(w, first.TimeNS), foundLate(w), changes)
+	}
+	rest := finding.Without(r.Findings, finding.Headline, finding.Cause, finding.Remedy)
+	all := slices.Concat(finding.Of(first), finding.Of(r.Gaps...), rest, changes, remedies(w.Diagnosis))
+	w.Findings, w.Doubts = finding.Encode(all...), finding.Encode(r.Gaps...)
+
+	text := func(parts ...finding.Part) string { return finding.Text(finding.In(all, parts...)...) }
+	w.Explanation, w.Caveat = text(finding.Verdict), text(finding.Caveat, finding.Lookup)
 	if w.Diagnosis != nil {
 		w.Diagnosis.Text = text(finding.Trial)
 	}
 	if w.Evidence != nil {
-		w.Evidence.Text = text(finding.Failure, finding.Evidence)
+		w.Evidence.Text, w.Evidence.Incomplete = text(finding.Failure, finding.Evidence), incompleteRecords(all)
 	}
 }
 
-// given are the kinds about changes that no other field of a response has.
-var given = []string{
-	finding.AlreadySo, finding.FoundFirst, finding.AfterGap, finding.ListedLater, finding.ForeignChange, finding.ForeignListed,
+// followsFromResponse reports whether a finding about a change has a field of the response behind it.
+func followsFromResponse(f finding.Finding) bool {
+	_, isChange := f.(finding.Change)
+	return isChange || finding.KindOf(f) == string(finding.FoundLate)
 }
 
-// UndecidedAnswer is the outcome where the log may not show what was in force.
-const UndecidedAnswer = "undecided"
-
-// QualifyAnswer adds what the server knows beside the log. The caller must call [CompleteAnswer] afterwards. An agent that has seen the
-// packets fail knows what the client experiences, so its outcome stays.
-func QualifyAnswer(w *varvev1.WhyResponse, q states.Qualified) {
-	w.Findings, w.Doubts = slices.Concat(q.Findings, w.Findings), q.Gaps
-	ofRecorder := finding.First(q.Findings, finding.Recorder) != nil
-	if len(q.Gaps) > 0 && (ofRecorder || !w.Evidence.GetFailing()) {
-		w.Outcome = UndecidedAnswer
+// incompleteRecords has a sentence for each gap in the flow record of a node.
+func incompleteRecords(all []finding.Finding) (sentences []string) {
+	for _, f := range all {
+		g, isGap := f.(finding.Gap)
+		ofRecord := finding.PartOf(f) == finding.Evidence || g.Kind == finding.EvidenceMissing
+		if isGap && ofRecord && len(g.Nodes) > 0 {
+			sentences = append(sentences, finding.Text(g))
+		}
 	}
+	return sentences
 }
 
 // ExplainAnswer adds findings to the explanation of a flow, and fills the fields that have their sentences.
-func ExplainAnswer(e *varvev1.ExplainTrafficResponse, more ...*finding.Finding) {
-	e.Findings = finding.Rank(slices.Concat(more, e.Findings))
-	e.Problem = finding.Text(finding.In(e.Findings, finding.Failure)...)
-	e.Enforcement = finding.Text(finding.In(e.Findings, finding.Caveat)...)
+func ExplainAnswer(e *varvev1.ExplainTrafficResponse, more ...finding.Finding) {
+	all := slices.Concat(more, finding.Decode(e.Findings...))
+	e.Findings = finding.Encode(all...)
+	e.Problem = finding.Text(finding.In(all, finding.Failure)...)
+	e.Enforcement = finding.Text(finding.In(all, finding.Caveat)...)
 }
 
 // headline says what the client experiences, and since when.
-func headline(w *varvev1.WhyResponse) *finding.Finding {
-	asked := cmp.Or(finding.First(w.Findings, finding.AtState, finding.Since, finding.Failing), new(finding.Finding))
-	f := &finding.Finding{
-		Kind:      finding.AtState,
-		Reason:    w.Outcome,
-		Revisions: []uint64{w.Revision},
-		Client:    cmp.Or(asked.Client, w.From.GetName()),
-		Server:    cmp.Or(asked.Server, w.To.GetName()),
-		Service:   asked.Service,
-		Port:      cmp.Or(asked.Port, w.Port),
-		Detail:    asked.Detail,
-	}
-	isDecided := w.Outcome == Allowed.String() || w.Outcome == Denied.String()
+func headline(w *varvev1.WhyResponse, all []finding.Finding) finding.Outcome {
+	asked, _ := finding.First[finding.Outcome](all)
+	f := finding.Outcome{Kind: finding.AtState, Link: asked.Link, Word: w.Outcome, Revision: log.Revision(w.Revision)}
+	f.Client, f.Server = cmp.Or(f.Client, w.From.GetName()), cmp.Or(f.Server, w.To.GetName())
+	f.Port = cmp.Or(f.Port, w.Port)
 	switch {
-	case w.Evidence.GetFailing() && w.Outcome == Allowed.String():
-		f.Kind, f.TimeUnixNs = finding.Failing, failingSince(w)
-	case w.Flip != nil && isDecided:
-		f.Kind, f.TimeUnixNs = finding.Since, w.Flip.TimeUnixNs
+	case w.Evidence.GetFailing() && w.Outcome == states.Allowed:
+		f.Kind, f.TimeNS = finding.Failing, failingSince(w)
+	case w.Flip != nil && w.Outcome != states.Undecided:
+		f.Kind, f.TimeNS = finding.Since, w.Flip.TimeUnixNs
 	}
 	return f
 }
@@ -90,9 +119,9 @@ func failingSince(w *varvev1.WhyResponse) int64 {
 	return w.Evidence.FailingSinceUnixNs
 }
 
-func remedies(d *varvev1.AuditDiagnosis) (all []*finding.Finding) {
+func remedies(d *varvev1.AuditDiagnosis) (all []finding.Finding) {
 	if commands := d.GetCommands(); len(commands) > 0 {
-		undo := &finding.Finding{Kind: finding.Undo, Command: commands[0], Because: sideEffects(d.Effect)}
+		undo := finding.Undo{Kind: finding.UndoOne, Command: commands[0], Because: sideEffects(d.Effect)}
 		if len(commands) > 1 {
 			undo.Kind, undo.Command = finding.UndoMany, ""
 			undo.Count, undo.Block = uint64(len(commands)), strings.Join(commands, "\n")
@@ -100,13 +129,13 @@ func remedies(d *varvev1.AuditDiagnosis) (all []*finding.Finding) {
 		// The same change of other pods is a part of the cause.
 		others := slices.DeleteFunc(slices.Clone(d.AlsoUndone), isOfPodOrNode)
 		if len(others) > 0 {
-			undo.Because = append(undo.Because, &finding.Finding{Kind: finding.AlsoUndoes, Revisions: answerRevisionsOf(others)})
+			undo.Because = append(undo.Because, finding.AlsoUndoes{Revisions: answerRevisionsOf(others)})
 		}
 		all = append(all, undo)
 	}
 	if a := d.GetAllow(); a != nil {
-		allow := &finding.Finding{Kind: finding.Allow, Reason: a.Kind, Because: sideEffects(a.Effect)}
-		allow.Command, allow.Block, _ = strings.Cut(a.Command, "\n")
+		allow := finding.Allow{PolicyKind: a.Kind, Because: sideEffects(a.Effect)}
+		allow.Command, allow.Manifest, _ = strings.Cut(a.Command, "\n")
 		all = append(all, allow)
 	}
 	return all
@@ -118,15 +147,28 @@ func isOfPodOrNode(e *varvev1.AuditEvent) bool {
 }
 
 // sideEffects returns none if they are not known.
-func sideEffects(e *varvev1.AuditEffect) []*finding.Finding {
+func sideEffects(e *varvev1.AuditEffect) (all []finding.Finding) {
 	if e == nil {
 		return nil
 	}
-	return finding.Effect{
-		Opens:         uint64(e.Opens),
-		Closes:        uint64(e.Closes),
-		OtherServers:  uint64(e.OtherServers),
-		OtherRequests: uint64(e.OtherRequests),
-		AtLeast:       e.AtLeast,
-	}.Findings()
+	add := func(kind finding.Kind[finding.SideEffect], count uint32) {
+		f := finding.SideEffect{Kind: kind, Count: uint64(count)}
+		if e.AtLeast {
+			f.Bound = "at least"
+		}
+		if count > 0 {
+			all = append(all, f)
+		}
+	}
+	add(finding.Opens, e.Opens)
+	add(finding.Closes, e.Closes)
+	add(finding.Redirects, e.OtherServers)
+	add(finding.OtherRequests, e.OtherRequests)
+	switch {
+	case len(all) > 0:
+		return all
+	case e.AtLeast:
+		return finding.Of(finding.UnknownEffect)
+	}
+	return finding.Of(finding.NoEffect)
 }

@@ -6,12 +6,13 @@ import (
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/fsm/recorded"
+	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/author"
 	"github.com/varve-net/varve/verdict/finding"
 )
 
 // answerCauses names the changes behind an answer. sinceNS is the time in its first line.
-func answerCauses(w *varvev1.WhyResponse, sinceNS int64) (all []*finding.Finding) {
+func answerCauses(w *varvev1.WhyResponse, sinceNS int64) (all []finding.Finding) {
 	flip := w.Flip
 	switch tried := w.Diagnosis.GetCauses(); {
 	case len(tried) > 0:
@@ -20,7 +21,7 @@ func answerCauses(w *varvev1.WhyResponse, sinceNS int64) (all []*finding.Finding
 		for _, e := range slices.Backward(w.Evidence.Changes) {
 			f := ofEvent(finding.Suspect, e)
 			if strings.HasPrefix(e.Stream, "node/") { // its text has the settings
-				f.Kind, f.Detail = finding.NodeSuspect, e.Text
+				f.Kind, f.Act = finding.NodeSuspect, e.Text
 			}
 			all = append(all, f)
 		}
@@ -28,7 +29,7 @@ func answerCauses(w *varvev1.WhyResponse, sinceNS int64) (all []*finding.Finding
 	case flip.GetEvent() == nil:
 		return nil
 	case len(flip.Expired) > 0 && flip.Expired[0].Revision == flip.Event.Revision:
-		return finding.Of(&finding.Finding{Kind: finding.Expired, Revisions: []uint64{flip.Event.Revision}})
+		return finding.Of(finding.Change{Kind: finding.Expired, Revisions: []log.Revision{log.Revision(flip.Event.Revision)}})
 	case flip.Before == Absent.String() && flip.Trigger == nil:
 		if flip.After == Allowed.String() {
 			return nil
@@ -41,7 +42,7 @@ func answerCauses(w *varvev1.WhyResponse, sinceNS int64) (all []*finding.Finding
 }
 
 // foundLate says if a recorder does not know when the first cause happened.
-func foundLate(w *varvev1.WhyResponse) []*finding.Finding {
+func foundLate(w *varvev1.WhyResponse) []finding.Finding {
 	e := w.Flip.GetEvent()
 	if tried := w.Diagnosis.GetCauses(); len(tried) > 0 {
 		e = tried[0]
@@ -49,19 +50,19 @@ func foundLate(w *varvev1.WhyResponse) []*finding.Finding {
 	if e.GetEarliestUnixNs() <= recorded.BeforeTheLog {
 		return nil
 	}
-	return finding.Of(&finding.Finding{Kind: finding.FoundLate, TimeUnixNs: e.GetEarliestUnixNs()})
+	return finding.Of(finding.Late{Kind: finding.FoundLate, TimeNS: e.GetEarliestUnixNs()})
 }
 
 // byAuthor has one finding for the changes of each author. It names the first, and counts the others.
-func byAuthor(events []*varvev1.AuditEvent, sinceNS int64) (all []*finding.Finding) {
+func byAuthor(events []*varvev1.AuditEvent, sinceNS int64) (all []finding.Finding) {
 	for len(events) > 0 {
 		first := events[0]
 		isOwn := func(e *varvev1.AuditEvent) bool { return e.Actor == first.Actor && e.Kept == first.Kept }
 		own := slices.DeleteFunc(slices.Clone(events), func(e *varvev1.AuditEvent) bool { return !isOwn(e) })
 		f := ofEvent(finding.Caused, first)
-		f.Revisions, f.Count = answerRevisionsOf(own), uint64(len(own)-1)
+		f.Revisions, f.More = answerRevisionsOf(own), uint64(len(own)-1)
 		if !slices.ContainsFunc(own, func(e *varvev1.AuditEvent) bool { return e.TimeUnixNs == sinceNS }) {
-			f.TimeUnixNs = first.TimeUnixNs
+			f.TimeNS = first.TimeUnixNs
 		}
 		all = append(all, f)
 		events = slices.DeleteFunc(slices.Clone(events), isOwn)
@@ -69,13 +70,13 @@ func byAuthor(events []*varvev1.AuditEvent, sinceNS int64) (all []*finding.Findi
 	return all
 }
 
-func ofEvent(kind string, e *varvev1.AuditEvent) *finding.Finding {
-	f := &finding.Finding{
+func ofEvent(kind finding.Kind[finding.Change], e *varvev1.AuditEvent) finding.Change {
+	f := finding.Change{
 		Kind:      kind,
-		Revisions: []uint64{e.Revision},
+		Revisions: []log.Revision{log.Revision(e.Revision)},
 		Author:    author.Text(e.Actor),
-		Detail:    e.Act,
-		Block:     changedLines(e.Diff),
+		Act:       e.Act,
+		Diff:      changedLines(e.Diff),
 	}
 	if e.Node != "" && strings.HasPrefix(e.Actor, "node:") {
 		f.Author = "node " + e.Node
@@ -86,9 +87,9 @@ func ofEvent(kind string, e *varvev1.AuditEvent) *finding.Finding {
 	return f
 }
 
-func answerRevisionsOf(events []*varvev1.AuditEvent) (all []uint64) {
+func answerRevisionsOf(events []*varvev1.AuditEvent) (all []log.Revision) {
 	for _, e := range events {
-		all = append(all, e.Revision)
+		all = append(all, log.Revision(e.Revision))
 	}
 	return all
 }

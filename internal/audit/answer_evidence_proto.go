@@ -3,12 +3,12 @@ package audit
 import (
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/verdict/finding"
 )
 
-// InvestigationProto converts an answer with its evidence. The caller adds what the node knows, and calls [CompleteAnswer].
-func InvestigationProto(view fsm.View, found *Investigation) *varvev1.WhyResponse {
-	out := unranked(view, found.Why)
-	out.Findings = found.All()
+// investigationResponse converts the facts of an answer with its evidence.
+func investigationResponse(view fsm.View, found *Investigation) *varvev1.WhyResponse {
+	out := whyResponse(view, found.Why)
 	if found.Behind != nil {
 		out.Diagnosis = diagnosis(found.Behind)
 	}
@@ -22,7 +22,6 @@ func InvestigationProto(view fsm.View, found *Investigation) *varvev1.WhyRespons
 		WorkedUnixNs:       r.Worked.LastNS,
 		WorkedRevision:     uint64(r.Worked.Revision),
 		Changes:            EventsProto(found.Changes),
-		Incomplete:         r.Incomplete,
 		FailingSinceUnixNs: r.FailingSinceNS,
 	}
 	for _, b := range r.Backends {
@@ -72,14 +71,17 @@ func effectProto(e *Effect) *varvev1.AuditEffect {
 	if e == nil {
 		return nil
 	}
-	return &varvev1.AuditEffect{
+	out := &varvev1.AuditEffect{
 		Opens:         uint32(e.Opens),
 		Closes:        uint32(e.Closes),
 		OtherRequests: uint32(e.OtherRequests),
 		OtherServers:  uint32(e.OtherServers),
 		AtLeast:       e.AtLeast,
-		Examples:      e.Examples,
-		Changes:       e.Changes,
-		Text:          e.String(),
 	}
+	out.Text = finding.Text(finding.Effects{All: sideEffects(out)})
+	for _, f := range e.Examples {
+		out.Examples = append(out.Examples, finding.Text(f))
+		out.Changes = append(out.Changes, finding.Message(f))
+	}
+	return out
 }

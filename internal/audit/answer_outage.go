@@ -5,8 +5,6 @@ import (
 	"slices"
 	"strings"
 
-	"google.golang.org/protobuf/proto"
-
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/verdict/finding"
 )
@@ -20,39 +18,37 @@ const (
 
 // OutageAnswer fills the findings of an outage from its other fields.
 func OutageAnswer(o *varvev1.Outage) {
-	first := ofLink(finding.Outage, o.Links[0])
-	first.TimeUnixNs, first.Count = o.SinceUnixNs, o.Attempts
+	first := finding.Outage{Kind: finding.OutageOpen, Link: linkOf(o.Links[0]), TimeNS: o.SinceUnixNs, Attempts: o.Attempts}
 	if !o.Open {
-		first.Kind, first.Because = finding.OutageOver, finding.Of(&finding.Finding{Kind: finding.At, TimeUnixNs: o.LastUnixNs})
+		first.Kind, first.UntilNS = finding.OutageOver, o.LastUnixNs
 	}
 	all := finding.Of(first)
 	others := slices.DeleteFunc(slices.Clone(o.Links[1:]), func(l *varvev1.BrokenLink) bool { return l.Open != o.Open })
 	if len(others) > 0 {
-		also := &finding.Finding{Kind: finding.AlsoBroken, Count: uint64(max(0, len(others)-maxAlso))}
+		also := finding.AlsoBroken{More: uint64(max(0, len(others)-maxAlso))}
 		for _, l := range others[:min(len(others), maxAlso)] {
-			also.Because = append(also.Because, ofLink(finding.Link, l))
+			also.Links = append(also.Links, linkOf(l))
 		}
 		all = append(all, also)
 	}
-	brief := finding.Brief(o.Why.GetFindings())
+	why := finding.DecodeReport(o.Why.GetFindings(), o.Why.GetDoubts())
+	brief := finding.Brief(why.All())
 	reasons := finding.In(brief, finding.Verdict, finding.Rule, finding.Failure)
 	if o.Why == nil {
-		reasons = finding.Of(&finding.Finding{Kind: finding.FailsElsewhere})
+		reasons = finding.Of(finding.FailsElsewhere)
 	}
 	all = append(all, reasons[:min(len(reasons), maxReasons)]...)
 	for _, f := range finding.In(brief, finding.Cause) {
-		f = proto.CloneOf(f)
-		f.Block = ""
-		all = append(all, f)
+		all = append(all, finding.WithoutDiff(f))
 	}
-	if undo := finding.First(o.Why.GetFindings(), finding.Undo, finding.UndoMany); undo != nil {
+	if undo, ok := finding.First[finding.Undo](why.Findings); ok {
 		all = append(all, undo)
 	}
-	o.Findings = finding.Rank(slices.Concat(all, o.Why.GetDoubts()))
+	o.Findings = finding.Encode(append(all, finding.Of(why.Gaps...)...)...)
 }
 
-func ofLink(kind string, l *varvev1.BrokenLink) *finding.Finding {
-	f := &finding.Finding{Kind: kind, Client: l.From, Server: l.To, Port: l.Port, Detail: l.Refusal.GetText()}
+func linkOf(l *varvev1.BrokenLink) finding.Link {
+	f := finding.Link{Client: l.From, Server: l.To, Port: l.Port, Request: l.Refusal.GetText()}
 	if service, ok := strings.CutPrefix(l.To, "service:"); ok {
 		f.Server, f.Service = "", service
 	}

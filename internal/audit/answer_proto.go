@@ -14,15 +14,8 @@ import (
 	"github.com/varve-net/varve/verdict"
 )
 
-// WhyProto converts an answer to the API's message.
-func WhyProto(view fsm.View, w *Why) *varvev1.WhyResponse {
-	out := unranked(view, w)
-	CompleteAnswer(out)
-	return out
-}
-
-// unranked returns a message that lacks [CompleteAnswer].
-func unranked(view fsm.View, w *Why) *varvev1.WhyResponse {
+// whyResponse converts the facts of an answer. The message lacks [FillAnswer].
+func whyResponse(view fsm.View, w *Why) *varvev1.WhyResponse {
 	port := Port{Protocol: w.Answer.Protocol, Number: w.Answer.Port}
 	if w.Answer.Service != nil {
 		port.Number = w.Answer.Service.Port
@@ -32,21 +25,20 @@ func unranked(view fsm.View, w *Why) *varvev1.WhyResponse {
 	}
 	out := &varvev1.WhyResponse{
 		Revision: uint64(w.Revision), TimeUnixNs: w.TimeNS, AskedUnixNs: w.AskedNS, Outcome: w.Outcome.String(),
-		From: auditParty(view, w.From, w.Answer.From), To: auditParty(view, w.To, w.Answer.To),
+		From: auditParty(view, w.From.String(), w.Answer.From), To: auditParty(view, w.To.String(), w.Answer.To),
 		Port: port.String(), HeldFrom: uint64(w.HeldFrom),
 		Sides:  []*varvev1.AuditSide{sideProto("egress", w.Answer.From, w.Answer.Egress), sideProto("ingress", w.Answer.To, w.Answer.Ingress)},
 		Events: EventsProto(w.Events), Notes: EventsProto(w.Notes),
-		Flip:     FlipProto(w.Flip, w.FlipEvent, w.Trigger),
-		Reason:   string(w.Answer.Result),
-		Findings: w.All(),
-		Service:  convert.ServiceVerdict(w.Answer),
-		Name:     convert.NameVerdict(w.Answer, w.AskedNS),
+		Flip:    FlipOf(w),
+		Reason:  string(w.Answer.Result),
+		Service: convert.ServiceVerdict(w.Answer),
+		Name:    convert.NameVerdict(w.Answer, w.AskedNS),
 	}
 	if w.Diagnosis != nil {
-		addDiagnosis(out, w)
+		out.Diagnosis = diagnosis(w.Diagnosis)
 	}
 	if w.Answer.Service != nil || w.Answer.HostPort.IsValid() {
-		out.To.Name = w.To
+		out.To.Name = w.To.String()
 	}
 	if w.Port.Name != "" {
 		out.Port = fmt.Sprintf("%s (%s)", w.Port.Name, port)
@@ -62,18 +54,17 @@ func unranked(view fsm.View, w *Why) *varvev1.WhyResponse {
 	return out
 }
 
-// addDiagnosis adds what undoing has shown.
-func addDiagnosis(out *varvev1.WhyResponse, w *Why) {
-	d := w.Diagnosis
-	out.Diagnosis = diagnosis(d)
-	f := out.Flip
-	if f == nil {
-		return
+// FlipOf converts the last change of an answer's outcome, with what undoing has shown. It returns nil if there is none.
+func FlipOf(w *Why) *varvev1.AuditFlip {
+	f := FlipProto(w.Flip, w.FlipEvent, w.Trigger)
+	if f == nil || w.Diagnosis == nil {
+		return f
 	}
-	f.Revert = RevertCommand(d)
+	f.Revert = RevertCommand(w.Diagnosis)
 	if BeganEarlier(w) {
 		f.Revision, f.TimeUnixNs, f.Before, f.ReasonBefore = f.Event.Revision, BeganNS(w), Allowed.String(), Allowed.String()
 	}
+	return f
 }
 
 // RevertCommand returns the command that repairs a broken connection by itself; "" if there is none. d may be nil.

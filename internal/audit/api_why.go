@@ -14,14 +14,12 @@ import (
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/internal/kit/api/access"
 	"github.com/varve-net/varve/internal/kit/api/apierr"
-	"github.com/varve-net/varve/internal/kit/api/convert"
 	"github.com/varve-net/varve/internal/kit/api/states"
 	"github.com/varve-net/varve/internal/kit/past"
 	"github.com/varve-net/varve/internal/kit/peerref"
 	"github.com/varve-net/varve/internal/kit/workload"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/policy"
-	"github.com/varve-net/varve/verdict"
 	"github.com/varve-net/varve/verdict/finding"
 )
 
@@ -47,7 +45,7 @@ func (s *APIService) WhyByLog(ctx context.Context, req *varvev1.WhyRequest, atNS
 }
 
 func (s *APIService) why(ctx context.Context, req *varvev1.WhyRequest, atNS int64, flows EvidenceSource) (*varvev1.WhyResponse, error) {
-	q, err := parseQuestion(req)
+	q, err := ParseQuery(req)
 	if err != nil {
 		return nil, err
 	}
@@ -70,28 +68,18 @@ func (s *APIService) why(ctx context.Context, req *varvev1.WhyRequest, atNS int6
 	q.TimeNS, q.TunnelPort = moment.AskedNS, uint16(s.TunnelPort)
 	sources := s.sources(ctx, at, moment)
 	sources.Flows, sources.UntilNS = flows, max(sources.UntilNS, atNS)
-	why, err := auditor.Investigate(ctx, q.Question, moment.Revision, sources)
+	why, err := auditor.Investigate(ctx, q, moment.Revision, sources)
 	if absent, ok := errors.AsType[*AbsentError](err); ok && absent.LastSeen == 0 {
 		whole, _ := s.Past.View(ctx, moment.Revision) // without it there is no hint
-		err = fmt.Errorf("%w%s", err, apierr.PeerHint(whole, access.LimitFrom(ctx), q.ends.From, q.ends.To))
+		err = fmt.Errorf("%w%s", err, apierr.PeerHint(whole, access.LimitFrom(ctx), q.From, q.To))
 	}
 	if errors.Is(err, past.ErrAbsent) {
-		err = s.States.QualifyAbsence(ctx, err, moment, q.ends)
+		err = s.States.QualifyAbsence(ctx, err, moment, q.Pair)
 	}
 	if err != nil {
 		return nil, apierr.FromPast(ctx, err)
 	}
-	resp := InvestigationProto(view, why)
-	QualifyAnswer(resp, s.States.Qualify(ctx, view, why.Answer, moment.AskedNS, isPresent(at)))
-	if locked := s.States.Lockdown(view, why.Answer, moment.AskedNS); locked != nil && why.Answer.Allowed() {
-		// The flip is about what the log allows, and would name a wrong cause.
-		resp.Outcome, resp.Reason = Denied.String(), string(verdict.ResultLockdown)
-		resp.Flip = nil
-		resp.Evidence.Failing, resp.Evidence.Disagrees = false, false
-		resp.Findings = append(finding.Without(resp.Findings, finding.Verdict, finding.Rule, finding.Failure), locked)
-	}
-	CompleteAnswer(resp)
-	return resp, nil
+	return answerOf(view, why, s.States.Judge(ctx, view, why.Answer, moment.AskedNS, isPresent(at))), nil
 }
 
 // sources says which flows count for a moment. For a revision, they are those until the next one.
@@ -125,20 +113,20 @@ func (s *APIService) Connections(
 }
 
 // prepare marks the workloads in a question, and returns its Auditor.
-func (s *APIService) prepare(ctx context.Context, q *question, at log.Revision) (*Auditor, error) {
-	auditor := s.auditorFor(q.ends, at)
+func (s *APIService) prepare(ctx context.Context, q *Query, at log.Revision) (*Auditor, error) {
+	auditor := s.auditorFor(q.Pair, at)
 	view, err := auditor.Past.View(ctx, at)
 	if err != nil {
 		return nil, apierr.FromPast(ctx, fmt.Errorf("at: %w", err))
 	}
-	marked, err := s.States.MarkWorkloads(ctx, view, q.ends)
+	marked, err := s.States.MarkWorkloads(ctx, view, q.Pair)
 	if err != nil {
 		return nil, err
 	}
-	if marked != q.ends {
+	if marked != q.Pair {
 		auditor = s.auditorFor(marked, at)
 	}
-	q.ends, q.Question = marked, q.Between(marked.From, marked.To)
+	q.Pair = marked
 	return auditor, nil
 }
 
@@ -159,7 +147,7 @@ func (s *APIService) auditorFor(ends peerref.Pair, at log.Revision) *Auditor {
 func (s *APIService) Bisect(
 	ctx context.Context, req *connect.Request[varvev1.BisectRequest],
 ) (*connect.Response[varvev1.BisectResponse], error) {
-	q, err := parseQuestion(req.Msg)
+	q, err := ParseQuery(req.Msg)
 	if err != nil {
 		return nil, err
 	}
@@ -184,7 +172,7 @@ func (s *APIService) Bisect(
 	if err != nil {
 		return nil, err
 	}
-	flips, err := flipsOf(ctx, auditor, req.Msg, q.Question, since, at)
+	flips, err := flipsOf(ctx, auditor, req.Msg, q, since, at)
 	if err != nil {
 		return nil, apierr.FromPast(ctx, err)
 	}
@@ -199,14 +187,14 @@ func (s *APIService) Bisect(
 		}
 		resp.Flips = append(resp.Flips, FlipProto(&f, cause, trigger))
 	}
-	if err := addRevert(ctx, auditor, resp, q.Question); err != nil {
+	if err := addRevert(ctx, auditor, resp, q); err != nil {
 		return nil, apierr.FromPast(ctx, err)
 	}
 	return connect.NewResponse(resp), nil
 }
 
 // addRevert gives the last flip its command, if the connection is still denied, and the flip's event is a cause of that.
-func addRevert(ctx context.Context, auditor *Auditor, resp *varvev1.BisectResponse, q Question) error {
+func addRevert(ctx context.Context, auditor *Auditor, resp *varvev1.BisectResponse, q Query) error {
 	if resp.Outcome != Denied.String() || len(resp.Flips) == 0 {
 		return nil
 	}
@@ -223,13 +211,13 @@ func addRevert(ctx context.Context, auditor *Auditor, resp *varvev1.BisectRespon
 }
 
 // addResult adds the result at the end of a search to the response.
-func (s *APIService) addResult(ctx context.Context, auditor *Auditor, resp *varvev1.BisectResponse, q question, present bool) error {
+func (s *APIService) addResult(ctx context.Context, auditor *Auditor, resp *varvev1.BisectResponse, q Query, present bool) error {
 	at := log.Revision(resp.At)
-	a, err := auditor.Answer(ctx, q.Question, at)
+	a, err := auditor.Answer(ctx, q, at)
 	if errors.Is(err, past.ErrAbsent) {
 		view, viewErr := s.Past.View(ctx, at)
 		resp.Outcome, resp.Reason = Absent.String(), Absent.String()
-		resp.Explanation = err.Error() + apierr.PeerHint(view, nil, q.ends.From, q.ends.To)
+		resp.Explanation = err.Error() + apierr.PeerHint(view, nil, q.From, q.To)
 		return viewErr
 	}
 	if err != nil {
@@ -239,23 +227,16 @@ func (s *APIService) addResult(ctx context.Context, auditor *Auditor, resp *varv
 	if err != nil {
 		return err
 	}
-	qualified := s.States.Qualify(ctx, view, a, q.TimeNS, present)
-	resp.Outcome, resp.Reason, resp.Explanation = Denied.String(), string(a.Result), a.Text
-	resp.Doubts = qualified.Gaps
-	switch locked := s.States.Lockdown(view, a, q.TimeNS); {
-	case len(resp.Doubts) > 0:
-		resp.Outcome, resp.Explanation = UndecidedAnswer, a.Text+" "+finding.Text(resp.Doubts...)
-	case a.Allowed() && locked != nil:
-		resp.Reason, resp.Explanation = string(verdict.ResultLockdown), finding.Text(locked)
-	case a.Allowed():
-		resp.Outcome = Allowed.String()
-	}
+	j := s.States.Judge(ctx, view, a, q.TimeNS, present)
+	resp.Outcome, resp.Reason = j.Outcome, string(j.Result)
+	resp.Explanation = finding.Text(append(finding.In(j.Report.Findings, finding.Verdict), finding.Of(j.Report.Gaps...)...)...)
+	resp.Doubts = finding.Encode(j.Report.Gaps...)
 	return nil
 }
 
 // flipsOf returns the changes of the outcome that a request asks for: all, the first or the last.
 func flipsOf(
-	ctx context.Context, auditor *Auditor, req *varvev1.BisectRequest, q Question, since, at log.Revision,
+	ctx context.Context, auditor *Auditor, req *varvev1.BisectRequest, q Query, since, at log.Revision,
 ) ([]Flip, error) {
 	var flips []Flip
 	if req.All {
@@ -272,39 +253,4 @@ func flipsOf(
 		flips = append(flips, *one)
 	}
 	return flips, err
-}
-
-// question is a request with its words parsed.
-type question struct {
-	Question
-	ends peerref.Pair
-}
-
-// questionRequest is the request of Why or Bisect.
-type questionRequest interface {
-	GetFrom() string
-	GetTo() string
-	GetPort() string
-	GetRequest() *varvev1.RequestQuestion
-}
-
-func parseQuestion(req questionRequest) (q question, err error) {
-	if req.GetPort() == "" {
-		return q, apierr.Invalid("port: empty; give e.g. 80, 53/udp, http or 8/icmp")
-	}
-	q.Port, err = ParsePort(req.GetPort())
-	if err != nil {
-		return q, apierr.Invalid("%v", err)
-	}
-	q.ends.From, err = peerref.Parse(req.GetFrom())
-	if err != nil {
-		return q, apierr.Invalid("%v: from: %v", past.ErrQuery, err)
-	}
-	q.ends.To, err = peerref.Parse(req.GetTo())
-	if err != nil {
-		return q, apierr.Invalid("%v: to: %v", past.ErrQuery, err)
-	}
-	q.DNSName = req.GetRequest().GetDnsName()
-	q.Request, q.ServerName, err = convert.RequestAsked(req.GetRequest(), q.Port.Protocol)
-	return q, err
 }

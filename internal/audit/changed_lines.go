@@ -21,7 +21,7 @@ func (e *Event) addLines(changes []*trial.Change) {
 		for _, x := range c.Objects { // they lead back
 			diff.WriteString(restore.DiffObject(x.Object().Stream, x.To, x.From))
 			if x.To == nil && x.Object().Stream == e.Stream {
-				act := finding.Act(e.Kind.String(), e.Stream)
+				act := finding.ActOf(e.Kind.String(), e.Stream)
 				act.Kind = finding.Added
 				e.Act = finding.Text(act)
 			}
@@ -40,7 +40,7 @@ func (e *Event) addLines(changes []*trial.Change) {
 }
 
 // addFlipLines is [Event.addLines] for the event of an answer's flip, unless that states a fact.
-func (a *Auditor) addFlipLines(ctx context.Context, w *Why, view fsm.View) error {
+func (a *Auditor) addFlipLines(ctx context.Context, w *Why, view fsm.View, in *inquiry) error {
 	e := w.FlipEvent
 	if w.Diagnosis != nil {
 		for _, cause := range w.Diagnosis.Causes {
@@ -55,7 +55,7 @@ func (a *Auditor) addFlipLines(ctx context.Context, w *Why, view fsm.View) error
 	if !e.Kept || (!relabels && restore.WhyNot(e.Kind) != "") {
 		return nil
 	}
-	d, err := a.newDiagnoser(ctx, w.Question, view, w.Flip)
+	d, err := a.newDiagnoser(ctx, w.Query, view, w.Flip, in)
 	if err != nil {
 		return err
 	}

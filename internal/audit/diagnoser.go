@@ -31,8 +31,9 @@ const (
 type diagnoser struct {
 	*Auditor
 	ctx   context.Context // of the one question
-	q     Question
+	q     Query
 	flip  *Flip
+	in    *inquiry // nil: there is no evidence
 	keep  *recordFilter
 	whole fsm.View
 	now   fsm.View // an excerpt of whole
@@ -59,16 +60,16 @@ type diagnoser struct {
 	err      error
 }
 
-func (a *Auditor) newDiagnoser(ctx context.Context, q Question, view fsm.View, flip *Flip) (*diagnoser, error) {
+func (a *Auditor) newDiagnoser(ctx context.Context, q Query, view fsm.View, flip *Flip, in *inquiry) (*diagnoser, error) {
 	keep, err := a.filterFor(ctx, q, view, view.Revision())
 	if err != nil {
 		return nil, err
 	}
-	to, _ := q.to.Find(view) // zero if the state lacks it
+	to, _ := q.To.Find(view) // zero if the state lacks it
 	isOutside := to.Addr.IsValid() && to.Endpoint == nil && len(keep.services) == 0
-	if _, needsLookup := q.lookup(); isOutside || needsLookup {
+	if _, needsLookup := in.lookup(q); isOutside || needsLookup {
 		// The client may know the address by a name, so its DNS server matters.
-		dns, err := a.filterFor(ctx, Question{}.Between(q.from, peerref.OfDNSName("name.invalid.")), view, view.Revision())
+		dns, err := a.filterFor(ctx, Query{}.Between(peerref.Pair{From: q.From, To: peerref.OfDNSName("name.invalid.")}), view, view.Revision())
 		if err != nil {
 			return nil, err
 		}
@@ -95,6 +96,7 @@ func (a *Auditor) newDiagnoser(ctx context.Context, q Question, view fsm.View, f
 		ctx:     ctx,
 		q:       q,
 		flip:    flip,
+		in:      in,
 		keep:    keep,
 		whole:   view,
 		now:     now,
@@ -105,7 +107,7 @@ func (a *Auditor) newDiagnoser(ctx context.Context, q Question, view fsm.View, f
 	answer, err := d.ask(now)(q)
 	if err == nil && answer.Service != nil {
 		x, exists := now.Service(answer.Service.Ref)
-		d.toService = !exists || !slices.Contains(x.ExternalIPs, q.to.Addr)
+		d.toService = !exists || !slices.Contains(x.ExternalIPs, q.To.Addr)
 		for _, b := range answer.Service.Backends {
 			d.ports = append(d.ports, b.Port)
 		}
@@ -167,14 +169,14 @@ func (d *diagnoser) walk() ([]*trial.Change, *Diagnosis) {
 			}
 			tried++
 			if tried == maxTried {
-				return d.tryAlone(FindingUnknown, &finding.Finding{Kind: finding.TooManyTried, Revisions: numbers(c.Revision)})
+				return d.tryAlone(FindingUnknown, finding.Gap{Kind: finding.TooManyTried, Revisions: []log.Revision{c.Revision}})
 			}
 		}
 	}
 	if oldest > 0 && !d.workedAfter(at) {
-		return d.tryAlone(FindingUnknown, &finding.Finding{Kind: finding.Compacted, Revisions: numbers(oldest + 1)})
+		return d.tryAlone(FindingUnknown, finding.Gap{Kind: finding.Compacted, Revisions: []log.Revision{oldest + 1}})
 	}
-	return d.tryAlone(FindingNoUndoing, &finding.Finding{Kind: finding.NoUndoing})
+	return d.tryAlone(FindingNoUndoing, finding.NoUndoing)
 }
 
 // suspects leaves out the changes of other workloads' policies in one trial, unless an older change of labels makes them matter.
@@ -192,15 +194,15 @@ func (d *diagnoser) nothingToUndo() *Diagnosis {
 	toService := err == nil && a.Service != nil
 	withoutNames := err == nil && len(d.names) == 0 && a.Name == nil
 	if toService || withoutNames {
-		return newDiagnosis(FindingNoUndoing, &finding.Finding{Kind: finding.NotFollowed})
+		return newDiagnosis(FindingNoUndoing, finding.NotFollowed)
 	}
 	if d.searched != "" && len(d.names) == 0 {
 		if a, err := d.ask(d.now)(d.q.toward(peerref.OfDNSName(d.searched))); err != nil || a.Refused() {
-			searched := []string{strings.TrimSuffix(d.searched, ".")}
-			return newDiagnosis(FindingNoUndoing, &finding.Finding{Kind: finding.Autopath, Client: d.q.From, Found: searched})
+			searched := strings.TrimSuffix(d.searched, ".")
+			return newDiagnosis(FindingNoUndoing, finding.Autopath{Client: d.q.From.String(), Answered: searched})
 		}
 	}
-	return newDiagnosis(FindingNotLookedUp, &finding.Finding{Kind: finding.NextQuery})
+	return newDiagnosis(FindingNotLookedUp, finding.NextQuery)
 }
 
 // workedAfter reports whether the connection has worked for good after a revision, so that no earlier change is a cause.
@@ -219,7 +221,7 @@ func (d *diagnoser) workedAfter(revision log.Revision) bool {
 
 // tryAlone returns the newest change that helps by itself: a later one may only have followed a fact. If there is none,
 // it returns a diagnosis.
-func (d *diagnoser) tryAlone(word Finding, otherwise *finding.Finding) ([]*trial.Change, *Diagnosis) {
+func (d *diagnoser) tryAlone(word Finding, otherwise finding.Finding) ([]*trial.Change, *Diagnosis) {
 	for _, c := range d.changes[:min(len(d.changes), maxTriedAlone)] {
 		if some := []*trial.Change{c}; !d.workedAfter(c.Revision) && d.helps(trial.WithLater(some, d.changes)) {
 			return some, nil
@@ -300,7 +302,7 @@ func (d *diagnoser) helps(changes []*trial.Change) bool {
 	return state != nil && d.works(state, d.q, d.keep)
 }
 
-func (d *diagnoser) works(state *trial.State, q Question, keep *recordFilter) bool {
+func (d *diagnoser) works(state *trial.State, q Query, keep *recordFilter) bool {
 	view, _, err := state.Settled(keep.services, keep.endpoints)
 	d.err = cmp.Or(d.err, d.ctx.Err())
 	if err != nil || d.err != nil {

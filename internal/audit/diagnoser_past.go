@@ -50,7 +50,7 @@ func (d *diagnoser) workedAround(c *trial.Change, after bool) bool {
 
 // workedLater reports whether the connection worked for good at some time after a change. Its pods may be newer than that.
 func (d *diagnoser) workedLater(c *trial.Change) bool {
-	times := []log.Revision{d.q.workedAt()}
+	times := []log.Revision{d.in.workedAt()}
 	if d.flip != nil && d.flip.Before == Allowed {
 		times = append(times, d.groupStart(d.flip.Revision)-1)
 	}
@@ -133,16 +133,16 @@ func (d *diagnoser) addressMoved(c *trial.Change) log.Revision {
 
 // byName reports whether the question gives no endpoint by its address.
 func (d *diagnoser) byName() bool {
-	return !slices.ContainsFunc([]peerref.Name{d.q.from, d.q.to}, func(n peerref.Name) bool {
+	return !slices.ContainsFunc([]peerref.Name{d.q.From, d.q.To}, func(n peerref.Name) bool {
 		return n.Kind == peerref.Address && len(d.now.ServicesWithAddress(n.Addr)) == 0
 	})
 }
 
 // predecessors returns the question for the pods of an earlier View, or else a workload that has none there.
-func (d *diagnoser) predecessors(view fsm.View) (q Question, missing string) {
+func (d *diagnoser) predecessors(view fsm.View) (q Query, missing string) {
 	q = d.q
 	q.TimeNS = view.TimeNS()
-	ends := q.pair()
+	ends := q.Pair
 	for _, n := range []*peerref.Name{&ends.From, &ends.To} {
 		e, exists := d.now.Endpoint(n.Ref)
 		if !exists || n.Kind != peerref.Pod {
@@ -154,7 +154,7 @@ func (d *diagnoser) predecessors(view fsm.View) (q Question, missing string) {
 		}
 		*n = peerref.OfPod(fsm.ParseEndpointRef(earlier))
 	}
-	return q.between(ends), ""
+	return q.Between(ends), ""
 }
 
 func hasWorkload(view fsm.View, name string) bool {

@@ -16,7 +16,7 @@ import (
 func (d *diagnoser) mayListen(a *verdict.Answer) bool {
 	backends := verdict.Backends(a)
 	if d.avoidsServers {
-		in := d.q.inquiry
+		in := d.in
 		return !slices.ContainsFunc(backends, in.report.IsWrongServer) && slices.ContainsFunc(backends, func(b *verdict.Answer) bool {
 			return in.seen.LastResult(b) == Answered
 		})
@@ -26,7 +26,7 @@ func (d *diagnoser) mayListen(a *verdict.Answer) bool {
 
 // isMoved reports whether a trial sends connections to a port of a pod which they do not go to now, and the pod has not answered there.
 func (d *diagnoser) isMoved(b *verdict.Answer) bool {
-	answered := d.q.inquiry != nil && d.q.inquiry.seen.PodHasAnswered(b)
+	answered := d.in != nil && d.in.seen.PodHasAnswered(b)
 	otherPort := len(d.ports) > 0 && !slices.Contains(d.ports, b.Port)
 	return b.To.Endpoint != nil && otherPort && !answered
 }
@@ -46,21 +46,21 @@ func (d *diagnoser) hasGivenUp(b *verdict.Answer) bool {
 }
 
 // listenNotes says if a remedy sends connections to a server that may not listen. a is the answer after it.
-func (d *diagnoser) listenNotes(a *verdict.Answer) []*finding.Finding {
-	if d.q.inquiry == nil {
+func (d *diagnoser) listenNotes(a *verdict.Answer) []finding.Finding {
+	if d.in == nil {
 		return nil
 	}
 	for _, b := range verdict.Backends(a) {
-		if d.q.inquiry.seen.LastResult(b) == Refused {
+		if d.in.seen.LastResult(b) == Refused {
 			return finding.Of(aboutServer(finding.AssumesRefuser, b))
 		}
-		if d.isMoved(b) && d.q.workedAt() != 0 && b.To.Endpoint.Created > d.q.workedAt() {
+		if d.isMoved(b) && d.in.workedAt() != 0 && b.To.Endpoint.Created > d.in.workedAt() {
 			return finding.Of(aboutServer(finding.AssumesNewer, b))
 		}
 	}
 	return nil
 }
 
-func aboutServer(kind string, a *verdict.Answer) *finding.Finding {
-	return &finding.Finding{Kind: kind, Server: a.To.String(), Port: fmt.Sprint(a.Port)}
+func aboutServer(kind finding.Kind[finding.Listener], a *verdict.Answer) finding.Finding {
+	return finding.Listener{Kind: kind, Server: a.To.String(), Port: fmt.Sprint(a.Port)}
 }

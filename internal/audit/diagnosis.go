@@ -8,7 +8,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/varve-net/varve/api/findingpb"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/fsm/recorded"
 	"github.com/varve-net/varve/internal/audit/trial"
@@ -39,9 +38,8 @@ const (
 // Diagnosis is the result of undoing changes in a copy of the state, for a denied connection (ADR 107).
 type Diagnosis struct {
 	Finding Finding
-	// Findings say what the trial has shown and assumes. Text has their sentences.
-	Findings []*findingpb.Finding
-	Text     string
+	// Findings say what the trial has shown and assumes.
+	Findings []finding.Finding
 	// Causes are the changes without which the connection would work, by revision. Each one is needed.
 	Causes []Event
 	// AlsoUndone are other changes of the same objects. Revert undoes them too.
@@ -59,22 +57,21 @@ type Diagnosis struct {
 	matched []verdict.Rule
 }
 
-func newDiagnosis(word Finding, all ...*finding.Finding) *Diagnosis {
+func newDiagnosis(word Finding, all ...finding.Finding) *Diagnosis {
 	d := &Diagnosis{Finding: word}
 	d.add(all...)
 	return d
 }
 
-func (d *Diagnosis) add(more ...*finding.Finding) {
+func (d *Diagnosis) add(more ...finding.Finding) {
 	d.Findings = append(d.Findings, more...)
-	d.Text = finding.Text(d.Findings...)
 }
 
 // diagnose finds out why a connection is denied in a View. flip is the last one up to then; it may be nil. A trial may
 // read further back than the rest of an answer, so a damaged or missing record ends only the trial.
-func (a *Auditor) diagnose(ctx context.Context, q Question, view fsm.View, flip *Flip) (*Diagnosis, error) {
+func (a *Auditor) diagnose(ctx context.Context, q Query, view fsm.View, flip *Flip, in *inquiry) (*Diagnosis, error) {
 	var out *Diagnosis
-	d, err := a.newDiagnoser(ctx, q, view, flip)
+	d, err := a.newDiagnoser(ctx, q, view, flip, in)
 	if err == nil {
 		out = d.diagnose()
 		d.addSetting(out)
@@ -82,7 +79,7 @@ func (a *Auditor) diagnose(ctx context.Context, q Question, view fsm.View, flip 
 		err = d.err
 	}
 	if err != nil && ctx.Err() == nil {
-		return newDiagnosis(FindingUnknown, &finding.Finding{Kind: finding.TrialFailed, Detail: err.Error()}), nil
+		return newDiagnosis(FindingUnknown, finding.Gap{Kind: finding.TrialFailed, Detail: err.Error()}), nil
 	}
 	return out, err
 }
@@ -100,26 +97,26 @@ func (d *diagnoser) diagnose() *Diagnosis {
 	all := d.changes
 	undone = trial.WithLater(trial.Fewest(d.ctx, undone, func(some []*trial.Change) bool { return d.helps(trial.WithLater(some, all)) }), all)
 	if !d.helps(undone) { // exactly what the commands will do
-		return newDiagnosis(FindingUnknown, &finding.Finding{Kind: finding.WholeObjects})
+		return newDiagnosis(FindingUnknown, finding.Gap{Kind: finding.WholeObjects})
 	}
 	causes := trial.Fewest(d.ctx, undone, d.helps)
 	first, last := causes[len(causes)-1], causes[0]
-	revisions := numbers(revisionsOf(causes)...)
-	worksWithout := &finding.Finding{Kind: finding.WorksWithout, Revisions: revisions}
+	revisions := revisionsOf(causes)
+	worksWithout := finding.Tried{Kind: finding.WorksWithout, Revisions: revisions}
 	out = newDiagnosis(FindingBroken, worksWithout)
 	workedAtFlip := flip != nil && flip.Before == Allowed
 	switch moved := d.addressMoved(last); {
 	case moved != 0:
-		return newDiagnosis(FindingFact, &finding.Finding{Kind: finding.AddressMoved, Revisions: numbers(moved)})
+		return newDiagnosis(FindingFact, finding.Tried{Kind: finding.AddressMoved, Revisions: []log.Revision{moved}})
 	case workedAtFlip && last.Revision >= flip.Revision && len(flip.Expired) == 0:
 	case workedAtFlip && d.reactsTo(last):
-		out.add(&finding.Finding{Kind: finding.AssumesReports})
+		out.add(finding.AssumesReports)
 	case d.workedAround(last, true), d.workedLater(last):
-		return newDiagnosis(FindingFact, &finding.Finding{Kind: finding.WorkedAfter, Revisions: revisions})
-	case d.q.workedAt() != 0 && d.q.workedAt() < first.Revision:
+		return newDiagnosis(FindingFact, finding.Tried{Kind: finding.WorkedAfter, Revisions: revisions})
+	case d.in.workedAt() != 0 && d.in.workedAt() < first.Revision:
 	case !workedAtFlip && !d.workedAround(first, false):
-		out = newDiagnosis(FindingNeverWorked, &finding.Finding{Kind: finding.NeverWorked}, worksWithout)
-		out.add(&finding.Finding{Kind: finding.MayOpenMore})
+		out = newDiagnosis(FindingNeverWorked, finding.NeverWorked, worksWithout)
+		out.add(finding.MayOpenMore)
 	}
 	undone = d.withOtherNodes(trial.WithReplicas(d.guiltyPart(causes, undone), all, d.whole))
 	d.describe(out, causes, undone)
@@ -159,7 +156,7 @@ func (d *diagnoser) withOtherNodes(undone []*trial.Change) []*trial.Change {
 // helpsAllPods is helps for all pods of the question's workloads. It needs addPods.
 func (d *diagnoser) helpsAllPods(changes []*trial.Change) bool {
 	state := d.undo(changes)
-	return state != nil && d.works(state, d.q.between(d.q.ofWorkloads(d.whole)), d.keep)
+	return state != nil && d.works(state, d.q.Between(d.q.ofWorkloads(d.whole)), d.keep)
 }
 
 // describe adds the events.
@@ -185,7 +182,7 @@ func (d *diagnoser) addCommands(out *Diagnosis, undone []*trial.Change) {
 	refusal, err := trial.Refusal(d.whole, undone)
 	d.err = cmp.Or(d.err, err)
 	if refusal != "" {
-		out.add(&finding.Finding{Kind: finding.RevertRefused, Detail: refusal})
+		out.add(finding.RevertRefused{Detail: refusal})
 		return
 	}
 	d.addPods()
@@ -195,10 +192,10 @@ func (d *diagnoser) addCommands(out *Diagnosis, undone []*trial.Change) {
 	case d.helpsAllPods(undone):
 		undone = trial.FewestTraits(undone, d.helpsAllPods)
 	case d.q.workloads.HasWorkload():
-		out.add(&finding.Finding{Kind: finding.OthersFail})
+		out.add(finding.OthersFail)
 		return
 	default:
-		out.add(&finding.Finding{Kind: finding.OthersStay})
+		out.add(finding.OthersStay)
 	}
 	d.undone = undone
 	state := d.undo(undone)
@@ -211,7 +208,7 @@ func (d *diagnoser) addCommands(out *Diagnosis, undone []*trial.Change) {
 	}
 	after, supposed, _ := state.Settled(d.keep.services, d.keep.endpoints) // a step that fails is left out of the state
 	if supposed {
-		out.add(&finding.Finding{Kind: finding.AssumesReady})
+		out.add(finding.AssumesReady)
 	}
 	repaired, err := d.ask(after)(d.q) // commands that cannot be tried are not offered
 	if err != nil {
@@ -221,8 +218,8 @@ func (d *diagnoser) addCommands(out *Diagnosis, undone []*trial.Change) {
 	if !steps.Manual {
 		out.add(d.listenNotes(repaired)...)
 	}
-	if lookup, needed := d.q.lookup(); needed && !d.works(state, lookup, d.keep) {
-		out.add(&finding.Finding{Kind: finding.LookupStays})
+	if lookup, needed := d.in.lookup(d.q); needed && !d.works(state, lookup, d.keep) {
+		out.add(finding.LookupStays)
 	}
 }
 
@@ -230,7 +227,7 @@ func (d *diagnoser) addCommands(out *Diagnosis, undone []*trial.Change) {
 func (d *Diagnosis) withholdCommands() {
 	for _, command := range append([]string{d.Revert}, d.Relabel...) {
 		if command != "" {
-			d.add(&finding.Finding{Kind: finding.ThenRun, Command: command})
+			d.add(finding.ThenRun{Command: command})
 		}
 	}
 	d.Revert, d.Relabel = "", nil
@@ -283,7 +280,7 @@ func (f *Flip) blame(d *Diagnosis) {
 }
 
 // blame finds the causes of the flips that an earlier change has brought about.
-func (a *Auditor) blame(ctx context.Context, q Question, flips ...*Flip) error {
+func (a *Auditor) blame(ctx context.Context, q Query, flips ...*Flip) error {
 	for _, f := range flips {
 		if f.Lost == "" && f.Probe == nil {
 			continue
@@ -297,7 +294,7 @@ func (a *Auditor) blame(ctx context.Context, q Question, flips ...*Flip) error {
 		if err != nil {
 			return err
 		}
-		d, err := a.diagnose(ctx, q.between(pods.Pair), view, f)
+		d, err := a.diagnose(ctx, q.Between(pods.Pair), view, f, nil)
 		if err != nil {
 			return err
 		}

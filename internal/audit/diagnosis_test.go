@@ -16,6 +16,7 @@ import (
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/policy"
 	"github.com/varve-net/varve/verdict"
+	"github.com/varve-net/varve/verdict/finding"
 )
 
 func fromWeb(app, port string) string {
@@ -87,7 +88,7 @@ func expectCauses(t *testing.T, m *memory, question string, finding Finding, cau
 			got = append(got, e.Revision)
 		}
 		if why.Diagnosis.Finding != finding || !slices.Equal(got, causes) {
-			t.Fatalf("%s: %s by %v, want %s by %v: %s", question, why.Diagnosis.Finding, got, finding, causes, why.Diagnosis.Text)
+			t.Fatalf("%s: %s by %v, want %s by %v: %v", question, why.Diagnosis.Finding, got, finding, causes, why.Diagnosis.Findings)
 		}
 		if finding == FindingBroken && why.FlipEvent.Revision != causes[0] {
 			t.Errorf("%s: the flip blames revision %d, want %d", question, why.FlipEvent.Revision, causes[0])
@@ -195,9 +196,9 @@ func TestDamageEndsOnlyTheTrial(t *testing.T) {
 	m.must(m.namespace("more", nil))
 	created := m.must(m.pod("one", "default", "stranger", 9, map[string]string{"app": "stranger"}))
 	m.Fault = memlog.Lacks(1, created-3)
-	q, _ := dialled(t, "stranger db-2 80").parse()
-	d, err := (&Auditor{Past: m, span: 1}).diagnose(t.Context(), q, m.Log.View(), nil)
-	if err != nil || d.Finding != FindingUnknown || !strings.Contains(d.Text, log.ErrCorrupt.Error()) {
+	q := dialled(t, "stranger db-2 80")
+	d, err := (&Auditor{Past: m, span: 1}).diagnose(t.Context(), q, m.Log.View(), nil, nil)
+	if err != nil || d.Finding != FindingUnknown || !strings.Contains(finding.Text(d.Findings...), log.ErrCorrupt.Error()) {
 		t.Errorf("got %+v, %v", d, err)
 	}
 }
@@ -334,8 +335,8 @@ func TestANewAddressIsAFact(t *testing.T) {
 	m.must(m.forget("default", "web", "a.example.com.", "203.0.113.1"))
 	moved := m.must(m.observe("default", "web", "a.example.com.", m.now+100e9, "203.0.113.2"))
 	for _, q := range []string{"web a.example.com 443", "web 203.0.113.2 443"} {
-		if d := expectCauses(t, m, q, FindingFact).Diagnosis; !strings.Contains(d.Text, fmt.Sprint("At revision ", moved)) {
-			t.Errorf("%s: %s", q, d.Text)
+		if d := expectCauses(t, m, q, FindingFact).Diagnosis; !strings.Contains(finding.Text(d.Findings...), fmt.Sprint("At revision ", moved)) {
+			t.Errorf("%s: %s", q, finding.Text(d.Findings...))
 		}
 	}
 }
@@ -362,8 +363,8 @@ func TestAResponseForASearchDomain(t *testing.T) {
 		Addresses: []*eventpb.DnsAddress{{Address: []byte{203, 0, 113, 1}, ExpiresUnixNs: m.now + 100e9}},
 	}}}))
 	d := expectCauses(t, m, "web a.example.com 443", FindingNoUndoing).Diagnosis
-	if !strings.Contains(d.Text, "a.example.com.default.svc.cluster.local") {
-		t.Errorf("the text lacks the name: %s", d.Text)
+	if !strings.Contains(finding.Text(d.Findings...), "a.example.com.default.svc.cluster.local") {
+		t.Errorf("the text lacks the name: %s", finding.Text(d.Findings...))
 	}
 }
 
@@ -414,7 +415,7 @@ func TestCommandsRepair(t *testing.T) {
 			t.Fatalf("seed %d: %v", seed, err)
 		}
 		hasCauses := why != nil && why.Diagnosis != nil && len(why.Diagnosis.Causes) > 0
-		if !hasCauses || strings.Contains(why.Diagnosis.Text, "earlier ports") {
+		if !hasCauses || strings.Contains(finding.Text(why.Diagnosis.Findings...), "earlier ports") {
 			continue
 		}
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {

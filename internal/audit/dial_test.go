@@ -12,6 +12,7 @@ import (
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/verdict"
+	"github.com/varve-net/varve/verdict/finding"
 )
 
 // serve applies the objects of a manifest for services, and returns the last revision.
@@ -55,14 +56,14 @@ func webEgress(spec string) string {
 }
 
 // dialled parses "FROM TO PORT".
-func dialled(t *testing.T, text string) Question {
+func dialled(t *testing.T, text string) Query {
 	t.Helper()
 	words := strings.Fields(text)
 	port, err := ParsePort(words[2])
 	if err != nil {
 		t.Fatal(err)
 	}
-	return Question{From: words[0], To: words[1], Port: port}
+	return Query{From: named(words[0]), To: named(words[1]), Port: port}
 }
 
 func TestWhatAClientDials(t *testing.T) {
@@ -171,7 +172,7 @@ func TestWhatAClientDials(t *testing.T) {
 					}
 				}
 				if got != want {
-					t.Errorf("%s: got %q, want %q: %s", question, got, want, a.Text)
+					t.Errorf("%s: got %q, want %q: %s", question, got, want, finding.Text(a.Conclusion...))
 				}
 			}
 		})

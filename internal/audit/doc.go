@@ -9,16 +9,15 @@
 //
 // # The steps of `varve audit why`
 //
-// Each step uses only the results of those before it (ADR 145).
+// Each step uses only the results of those before it (ADR 167).
 //
-//  1. Query. auditcmd/audit_why.go sends the words to api_why.go, which parses each end once into a peerref.Name.
-//  2. Facts. Investigate gets the verdict (verdict.Reach), its last change (search.go), the flows and probes (evidence*.go), the causes and
-//     remedies (diagnosis.go, remedy.go), and the nearest miss (verdict/nearest.go). Each gives findings: a kind with fields, and no
-//     sentence.
-//  3. Rank. answer*.go adds the findings for the first line, the causes and the remedies. finding.Rank orders all, and chooses
-//     those of the short answer. For a team, internal/login/redact/finding.go takes out foreign fields, and this step runs again.
-//  4. Text. verdict/finding has one sentence for each kind, and finding.Lines lays them out for the CLI. The web UI and the events of
-//     pods (dropevents*.go) show the same sentences.
+//  1. Query. [ParseQuery] reads the words of a request once.
+//  2. Facts. Only this step reads anything. Investigate gets the verdict (verdict.Reach), its last change (search.go), the flows
+//     and probes (evidence*.go), the causes and remedies (diagnosis.go, remedy.go), and the nearest miss (verdict/nearest.go).
+//     states.Reader.Judge adds what the nodes know beside the log.
+//  3. Report. answer*.go makes a finding.Report of them, and fills the response from it. For a team, internal/login/redact takes
+//     out foreign fields, and this step runs again.
 //
-// If varve cannot see something, the response says so, and internal/kit/cli/conclude makes the exit code from that (ADR 146).
+// The command prints that report, and exits with its code. The web UI and the events of pods (dropevents*.go) show the same
+// findings.
 package audit

@@ -159,8 +159,8 @@ func TestAnEventHasNoValueOfARule(t *testing.T) {
 		"http(GET /a)": "only for http(GET /a).",
 		"http(GET /a, /b authorization=Bearer sesame)": "only for other requests.",
 	} {
-		refused := &finding.Finding{Kind: finding.RequestRefused, Direction: "ingress", Subject: "b/db", Wanted: []string{rules}, Brief: true}
-		w := warningOf(n, &varvev1.ExplainTrafficResponse{To: "b/db", Why: &varvev1.WhyResponse{Findings: finding.Of(refused)}})
+		refused := finding.Refusal{Kind: finding.RequestRefused, Direction: "ingress", Subject: "b/db", Wanted: []string{rules}}
+		w := warningOf(n, &varvev1.ExplainTrafficResponse{To: "b/db", Why: &varvev1.WhyResponse{Findings: finding.Encode(refused)}})
 		if !strings.HasSuffix(w.Message, want) {
 			t.Errorf("%s: %s", rules, w.Message)
 		}

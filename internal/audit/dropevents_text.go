@@ -7,8 +7,6 @@ import (
 	"strconv"
 	"strings"
 
-	"google.golang.org/protobuf/proto"
-
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/kit/orchestrator"
@@ -25,24 +23,24 @@ const (
 // warningOf returns the event for a notice. a must be the answer for a reader of the pod's namespace. Of the notice it
 // takes only the pod, the ports, the reason of the drop, and the names with which that reader has asked.
 func warningOf(n *notice, a *varvev1.ExplainTrafficResponse) orchestrator.PodWarning {
-	first := &finding.Finding{Kind: finding.DropEvent, Reason: subjectText(a.Refusal), Direction: "to", Subject: peerText(n, a)}
+	first := finding.DropEvent{What: subjectText(a.Refusal), Direction: "to", Subject: peerText(n, a)}
 	peer := n.to
 	if n.incoming {
 		first.Direction, peer = "from", n.from
 	}
-	first.Port, first.Count = n.lowestPorts()
+	first.Port, first.MorePorts = n.lowestPorts()
 	if a.Why.GetFlip().GetAfter() == Denied.String() {
-		first.TimeUnixNs = a.Why.Flip.TimeUnixNs
+		first.TimeNS = a.Why.Flip.TimeUnixNs
 	}
 	if a.Refusal != nil {
-		first.Detail = strconv.QuoteToASCII(clip(a.Refusal.Text, maxClientBytes))
+		first.Example = strconv.QuoteToASCII(clip(a.Refusal.Text, maxClientBytes))
 	}
 	sentences := []string{finding.Text(first)}
 	for _, f := range reasons(n, a) {
 		sentences = append(sentences, clip(finding.Printable(finding.Text(withoutValues(f))), maxFindingBytes))
 	}
 	// The sentences are no part of the ID, since they name the example's pods, port and request.
-	id := slices.Concat([]string{n.uid, first.Reason, first.Direction, peer, n.reason}, causeID(a.Why))
+	id := slices.Concat([]string{n.uid, first.What, first.Direction, peer, n.reason}, causeID(a.Why))
 	return orchestrator.PodWarning{
 		Pod:     fsm.ParseEndpointRef(n.pod),
 		UID:     n.uid,
@@ -53,28 +51,31 @@ func warningOf(n *notice, a *varvev1.ExplainTrafficResponse) orchestrator.PodWar
 }
 
 // withoutValues leaves HTTP rules out of a finding if they have values, which may be tokens. Events are often sent to other systems.
-func withoutValues(f *finding.Finding) *finding.Finding {
-	namesRequests := f.Kind == finding.RequestRefused || f.Kind == finding.SomeRequests
-	if !namesRequests || !strings.Contains(strings.Join(f.Wanted, ""), "=") {
-		return f
+func withoutValues(f finding.Finding) finding.Finding {
+	hasValues := func(rules []string) bool { return strings.Contains(strings.Join(rules, ""), "=") }
+	if x, ok := f.(finding.Refusal); ok && x.Kind == finding.RequestRefused && hasValues(x.Wanted) {
+		x.Wanted = nil
+		return x
 	}
-	f = proto.CloneOf(f)
-	f.Wanted = nil
+	if x, ok := f.(finding.SomeRequests); ok && hasValues(x.Wanted) {
+		x.Wanted = nil
+		return x
+	}
 	return f
 }
 
 // reasons says what drops the connection, and since which change.
-func reasons(n *notice, a *varvev1.ExplainTrafficResponse) []*finding.Finding {
+func reasons(n *notice, a *varvev1.ExplainTrafficResponse) []finding.Finding {
 	if a.Why == nil && n.reason != "" {
-		return finding.Of(&finding.Finding{Kind: finding.NotPolicy, Reason: n.reason})
+		return finding.Of(finding.Drop{Kind: finding.NotPolicy, Reason: n.reason})
 	}
 	if a.Why == nil {
-		return finding.In(a.Findings, finding.Failure)
+		return finding.In(finding.Decode(a.Findings...), finding.Failure)
 	}
-	all := finding.In(finding.Brief(a.Why.Findings), finding.Verdict, finding.Rule, finding.Cause)
+	all := finding.In(finding.Brief(finding.Decode(a.Why.Findings...)), finding.Verdict, finding.Rule, finding.Cause)
 	all = all[:min(len(all), maxFindings)]
 	if a.Ended.GetAfter() == Allowed.String() {
-		all = append(all, &finding.Finding{Kind: finding.AllowedAgain, TimeUnixNs: a.Ended.TimeUnixNs})
+		all = append(all, finding.AllowedAgain{TimeNS: a.Ended.TimeUnixNs})
 	}
 	return all
 }
@@ -87,7 +88,7 @@ func causeID(why *varvev1.WhyResponse) (id []string) {
 		}
 	}
 	for _, f := range why.GetFindings() {
-		if f.Kind == finding.Caused {
+		if f.Kind == string(finding.Caused) {
 			id = append(id, fmt.Sprint(f.Revisions))
 		}
 	}

@@ -10,7 +10,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/varve-net/varve/api/findingpb"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/kit/workload"
 	"github.com/varve-net/varve/internal/x/phrase"
@@ -28,9 +27,7 @@ type Effect struct {
 	Opens, Closes               int
 	OtherRequests, OtherServers int
 	AtLeast                     bool
-	Examples                    []string
-	// Changes are the examples, with fields.
-	Changes []*findingpb.Finding
+	Examples                    []finding.Example
 }
 
 // Limits of a comparison.
@@ -377,31 +374,16 @@ func (c *comparison) effect(complete bool) *Effect {
 	e.OtherServers = len(c.found[otherServers])
 	ofNode := false
 	for _, what := range []change{closes, opens, otherServers, otherRequests} {
-		var all []*finding.Finding
+		var all []finding.Example
 		for key, ports := range c.found[what] {
-			all = append(all, &finding.Finding{Kind: finding.Example, Reason: string(what), Client: key.from, Server: key.to, Port: ports})
+			all = append(all, finding.Example{Change: string(what), Client: key.from, Server: key.to, Port: ports})
 			ofNode = ofNode || strings.HasPrefix(key.from, "node ") || strings.HasPrefix(key.to, "node ")
 		}
-		slices.SortFunc(all, func(a, b *finding.Finding) int {
+		slices.SortFunc(all, func(a, b finding.Example) int {
 			return cmp.Or(cmp.Compare(a.Client, b.Client), cmp.Compare(a.Server, b.Server))
 		})
-		e.Changes = append(e.Changes, all[:min(len(all), maxExamples)]...)
-	}
-	for _, f := range e.Changes {
-		e.Examples = append(e.Examples, finding.Text(f))
+		e.Examples = append(e.Examples, all[:min(len(all), maxExamples)]...)
 	}
 	e.AtLeast = !complete || (c.skippedNodes && ofNode)
 	return e
-}
-
-// String returns a sentence without the examples.
-func (e *Effect) String() string {
-	counts := finding.Effect{
-		Opens:         uint64(e.Opens),
-		Closes:        uint64(e.Closes),
-		OtherServers:  uint64(e.OtherServers),
-		OtherRequests: uint64(e.OtherRequests),
-		AtLeast:       e.AtLeast,
-	}
-	return finding.Text(&finding.Finding{Kind: finding.Effects, Because: counts.Findings()})
 }

@@ -93,19 +93,19 @@ func eventOf(r *log.Record) (Event, *eventpb.Event, error) {
 	}, e, nil
 }
 
-func actOf(e *eventpb.Event, kind log.Kind) *finding.Finding {
+func actOf(e *eventpb.Event, kind log.Kind) finding.Finding {
 	restored := e.GetObjectsRestored()
 	switch {
 	case restored.GetApplied() != nil:
 		const shortHash = 12
 		commit := restored.Applied.Commit
-		return &finding.Finding{Kind: finding.Applied, Name: restored.Applied.Set, Detail: commit[:min(len(commit), shortHash)]}
+		return finding.Applied{Set: restored.Applied.Set, Commit: commit[:min(len(commit), shortHash)]}
 	case restored.GetReverts() != 0:
-		return &finding.Finding{Kind: finding.Reverted}
+		return finding.Reverted
 	case restored != nil, kind == log.KindSnapshotRestored:
-		return &finding.Finding{Kind: finding.Restored}
+		return finding.Restored
 	}
-	return finding.Act(kind.String(), e.Stream)
+	return finding.ActOf(kind.String(), e.Stream)
 }
 
 // spanText returns the end of the text of an event that a recorder has found late; else "".

@@ -23,6 +23,7 @@ import (
 	"github.com/varve-net/varve/policy"
 	"github.com/varve-net/varve/projections"
 	"github.com/varve-net/varve/verdict"
+	"github.com/varve-net/varve/verdict/finding"
 )
 
 // wholeStates answers questions in the simplest way: from the whole state at each revision, without filter, excerpt,
@@ -95,9 +96,8 @@ func (*wholeStates) Advertisers(view fsm.View, x *fsm.Service, addr netip.Addr) 
 }
 
 // answer returns nil if a party is absent.
-func (w *wholeStates) answer(q Question, at log.Revision, timeNS int64) *verdict.Answer {
+func (w *wholeStates) answer(q Query, at log.Revision, timeNS int64) *verdict.Answer {
 	view := w.views[at]
-	q, _ = q.parse()
 	resolved, err := q.resolve(view)
 	if err != nil {
 		return nil
@@ -117,7 +117,7 @@ func (w *wholeStates) answer(q Question, at log.Revision, timeNS int64) *verdict
 }
 
 // flips asks at each revision, and at each time at which any learned address expires.
-func (w *wholeStates) flips(q Question, seen map[verdict.Result]int) (out []Flip) {
+func (w *wholeStates) flips(q Query, seen map[verdict.Result]int) (out []Flip) {
 	var last Flip
 	judge := func(at log.Revision, timeNS int64) {
 		f := Flip{Revision: at, TimeNS: timeNS, Before: last.After, ReasonBefore: last.Reason}
@@ -152,7 +152,7 @@ func (w *wholeStates) flips(q Question, seen map[verdict.Result]int) (out []Flip
 }
 
 // withHTTPRules finds a connection that has HTTP rules at some time. Random questions seldom meet one.
-func (w *wholeStates) withHTTPRules() (Question, bool) {
+func (w *wholeStates) withHTTPRules() (Query, bool) {
 	for at := 0; at < len(w.views); at += 4 {
 		if !slices.ContainsFunc(slices.Collect(w.views[at].Policies()), func(p *fsm.Policy) bool {
 			return strings.Contains(p.Set.GetManifest(), `"http":`)
@@ -161,14 +161,14 @@ func (w *wholeStates) withHTTPRules() (Question, bool) {
 		}
 		for _, from := range genhistory.Pods {
 			for _, to := range genhistory.Pods {
-				q := Question{From: from, To: to, Port: Port{Protocol: policy.ProtoTCP, Number: 80}}
+				q := Query{From: named(from), To: named(to), Port: Port{Protocol: policy.ProtoTCP, Number: 80}}
 				if a := w.answer(q, log.Revision(at), 0); a != nil && a.Result == verdict.ResultSomeRequests {
 					return q, true
 				}
 			}
 		}
 	}
-	return Question{}, false
+	return Query{}, false
 }
 
 // destinations returns all that a client can dial at some time in a history, by kind. Each is "TO PORT".
@@ -247,7 +247,7 @@ func TestEveryKindOfEventAndDestination(t *testing.T) {
 				pick(r, "node:n1", "n3", genhistory.RemotePods[0], "reserved:world"),
 			} {
 				to, port, _ := strings.Cut(pick(r, all[kind]...), " ")
-				q := Question{From: from, To: to}
+				q := Query{From: named(from), To: named(to)}
 				q.Port, err = ParsePort(port)
 				if err != nil {
 					t.Fatal(err)
@@ -295,7 +295,7 @@ func TestEveryKindOfEventAndRequests(t *testing.T) {
 const everyKindSeeds = 3
 
 func compareWithWholeStates(
-	ctx context.Context, t *testing.T, what string, a *Auditor, whole *wholeStates, q Question, want []Flip, r *rand.Rand,
+	ctx context.Context, t *testing.T, what string, a *Auditor, whole *wholeStates, q Query, want []Flip, r *rand.Rand,
 ) {
 	t.Helper()
 	equal := func(how string, want, got []Flip, err error) {
@@ -326,7 +326,7 @@ func compareWithWholeStates(
 			continue
 		}
 		answered := err == nil && answer != nil
-		if !answered || why.Answer.Result != answer.Result || why.Answer.Text != answer.Text {
+		if !answered || why.Answer.Result != answer.Result || finding.Text(why.Answer.Conclusion...) != finding.Text(answer.Conclusion...) {
 			t.Fatalf("%s, why at %d: %+v, %v; want %+v", what, at, why, err, answer)
 		}
 		equal(fmt.Sprint("why at ", at), want[max(later-1, 0):later], flipList(why.Flip), nil)

@@ -210,25 +210,25 @@ func (s *SeenEvidence) isLost(f failure) bool {
 	return crosses && noReply && !f.arrived
 }
 
-// brokenPath returns what the probes say of a path between a client's node and a server's node, or nil. Small packets
+// brokenPath returns what the probes say of a path between a client's node and a server's node. Small packets
 // may pass. If others are lost, the path counts only when no connection still passes.
-func (s *SeenEvidence) brokenPath() *finding.Finding {
+func (s *SeenEvidence) brokenPath() (none finding.PathFault, _ bool) {
 	for _, from := range s.clientNodes() {
 		for _, to := range s.Nodes() {
 			between := func(r row) bool {
 				e := s.servers.endpoints[serverAt(r.Pod, r.Server)]
 				return r.node == from && e != nil && e.Node == to
 			}
-			fault := s.probeFault(from, to)
-			if fault == nil || !s.hasServer(to) {
+			fault, ok := s.probeFault(from, to)
+			if !ok || !s.hasServer(to) {
 				continue
 			}
 			if fault.Kind == finding.MTU || s.answered(between).LastNS < s.q.UntilNS-probeTime {
-				return fault
+				return fault, true
 			}
 		}
 	}
-	return nil
+	return none, false
 }
 
 func (s *SeenEvidence) hasServer(node string) bool {
@@ -247,26 +247,26 @@ const (
 	TooLarge = "too-large"
 )
 
-var faultKinds = map[string]string{Silent: finding.NodesApart, Blocked: finding.TunnelBlocked, TooLarge: finding.MTU}
+var faultKinds = map[string]finding.Kind[finding.PathFault]{Silent: finding.NodesApart, Blocked: finding.TunnelBlocked, TooLarge: finding.MTU}
 
-// probeFault returns what the probes of two nodes say of the path between them now; nil if they pass.
-func (s *SeenEvidence) probeFault(a, b string) *finding.Finding {
+// probeFault returns what the probes of two nodes say of the path between them now, unless they pass.
+func (s *SeenEvidence) probeFault(a, b string) (none finding.PathFault, _ bool) {
 	if !s.q.Present {
-		return nil
+		return none, false
 	}
 	for _, ends := range [][2]string{{a, b}, {b, a}} {
 		r := cmp.Or(s.probes[ends[0]], new(EvidenceRecord))
 		for _, fault := range r.Faults {
 			spared := fault.Fault == TooLarge && s.sendsLessThan(fault.MTU)
 			if kind := faultKinds[fault.Fault]; kind != "" && fault.Node == ends[1] && !spared {
-				return &finding.Finding{Kind: kind, Nodes: []string{a, b}, Count: uint64(fault.MTU)}
+				return finding.PathFault{Kind: kind, Nodes: []string{a, b}, Bytes: uint64(fault.MTU)}, true
 			}
 		}
 		if slices.Contains(r.Unreached, ends[1]) {
-			return &finding.Finding{Kind: finding.NodesApart, Nodes: []string{a, b}}
+			return finding.PathFault{Kind: finding.NodesApart, Nodes: []string{a, b}}, true
 		}
 	}
-	return nil
+	return none, false
 }
 
 // sendsLessThan reports whether the client, or each server, has an MTU of its own that is smaller than the probes.

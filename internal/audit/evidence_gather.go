@@ -48,7 +48,7 @@ var periods = []period{
 	{flows.DefaultSummaryAge, "35 days"},
 }
 
-// SeenEvidence has the recorded connections of a Question.
+// SeenEvidence has the recorded connections of a Query.
 type SeenEvidence struct {
 	q       EvidenceRequest
 	servers *servers

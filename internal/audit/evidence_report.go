@@ -8,7 +8,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/varve-net/varve/api/findingpb"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/fsm/recorded"
 	"github.com/varve-net/varve/internal/flows"
@@ -38,14 +37,13 @@ const (
 type EvidenceReport struct {
 	Finding EvidenceFinding
 	// Findings say where connections end or how they contradict the verdict, and then what was recorded.
-	Findings []*findingpb.Finding
-	// Problem and Counts have the sentences for these two.
-	Problem, Counts    string
+	Findings           []finding.Finding
 	Failing, Disagrees bool
 	FromNS, ToNS       int64
 	Backends           []BackendEvidence
 	Worked             flows.Tally
-	Incomplete         []string
+	// Silent are the nodes of the connection that do not answer.
+	Silent []string
 	// FailedNS is the time of the last failure, and Failed its server, if that is an endpoint.
 	FailedNS int64
 	Failed   *fsm.Endpoint
@@ -64,7 +62,7 @@ type BackendEvidence struct {
 }
 
 // Fail says that the connection fails, and why. That replaces earlier reasons.
-func (r *EvidenceReport) Fail(what EvidenceFinding, sinceNS int64, why ...*findingpb.Finding) {
+func (r *EvidenceReport) Fail(what EvidenceFinding, sinceNS int64, why ...finding.Finding) {
 	r.Finding, r.Failing = what, true
 	r.FailingSinceNS = sinceNS
 	r.Findings = finding.Without(r.Findings, finding.Failure)
@@ -72,10 +70,9 @@ func (r *EvidenceReport) Fail(what EvidenceFinding, sinceNS int64, why ...*findi
 }
 
 // Explain adds to the reasons of a failure.
-func (r *EvidenceReport) Explain(more ...*findingpb.Finding) {
+func (r *EvidenceReport) Explain(more ...finding.Finding) {
 	problems := append(finding.In(r.Findings, finding.Failure), more...)
-	r.Findings = slices.Concat(problems, finding.In(r.Findings, finding.Evidence))
-	r.Problem = finding.Text(problems...)
+	r.Findings = slices.Concat(problems, finding.Without(r.Findings, finding.Failure))
 }
 
 // HasWrongServer reports whether a server fails whose workload has never answered on that port.
@@ -103,47 +100,49 @@ func (s *SeenEvidence) Report() *EvidenceReport {
 		}
 	}
 	if others := len(failures) - 1; others > 0 {
-		r.Explain(&finding.Finding{Kind: finding.OtherBackends, Count: uint64(others)})
+		r.Explain(finding.OtherBackends{Count: uint64(others)})
 	}
 	if passed, ok := s.passedAnyway(); ok {
-		f := evidenceAboutServer(finding.PassesDenied, passed.Pod, passed.Server)
-		f.TimeUnixNs = passed.Answered.LastNS
+		f := finding.PassesDenied{TimeNS: passed.Answered.LastNS}
+		f.Server, f.Port = serverAndPort(passed.Pod, passed.Server)
 		if !recorded.Log(s.q.View) {
 			f.Nodes = s.Nodes()
 		}
 		r.Disagrees = true
 		r.Explain(f)
 	}
-	if fault := s.brokenPath(); fault != nil && !r.Failing && s.q.Answer.Allowed() {
+	if fault, ok := s.brokenPath(); ok && !r.Failing && s.q.Answer.Allowed() {
 		r.Fail(findingOf(fault), 0, fault)
 	}
 	return r
 }
 
-func findingOf(pathFault *finding.Finding) EvidenceFinding {
-	if pathFault.Kind == finding.MTU {
+func findingOf(fault finding.PathFault) EvidenceFinding {
+	if fault.Kind == finding.MTU {
 		return MTU
 	}
 	return Unreachable
 }
 
-// evidenceAboutServer returns a finding about a port of a pod, or of an address.
-func evidenceAboutServer(kind, pod string, at netip.AddrPort) *finding.Finding {
-	return &finding.Finding{Kind: kind, Server: cmp.Or(pod, at.Addr().String()), Port: fmt.Sprint(at.Port())}
+// serverAndPort names a port of a pod, or of an address.
+func serverAndPort(pod string, at netip.AddrPort) (server, port string) {
+	return cmp.Or(pod, at.Addr().String()), fmt.Sprint(at.Port())
 }
 
 // explain says where the connections to a server end.
-func (s *SeenEvidence) explain(f failure) (EvidenceFinding, *finding.Finding) {
-	about := func(kind string) *finding.Finding { return evidenceAboutServer(kind, f.server.pod, f.at) }
+func (s *SeenEvidence) explain(f failure) (EvidenceFinding, finding.Finding) {
+	server, port := serverAndPort(f.server.pod, f.at)
+	about := func(kind finding.Kind[finding.ServerFault]) finding.Finding {
+		return finding.ServerFault{Kind: kind, Server: server, Port: port}
+	}
 	switch {
 	case f.finding == Dropped && f.reason.ByPolicy() && f.node == recorded.Node:
 		return Dropped, about(finding.CNIDrops)
 	case f.finding == Dropped:
-		drop := about(finding.NodeDrops)
+		drop := finding.Loss{Kind: finding.NodeDrops, Server: server, Port: port, Nodes: []string{f.node}, Reason: f.reason.String()}
 		if f.reason.ByPolicy() {
 			drop.Kind = finding.DropsAllowed
 		}
-		drop.Nodes, drop.Reason = []string{f.node}, f.reason.String()
 		return Dropped, drop
 	case s.isLost(f):
 		return s.explainLoss(f)
@@ -161,14 +160,14 @@ func (s *SeenEvidence) explain(f failure) (EvidenceFinding, *finding.Finding) {
 
 // explainLoss explains a connection between two nodes that only the client's node has seen fail. Only lost probes prove
 // that the network is at fault: a record may lack a connection for many reasons.
-func (s *SeenEvidence) explainLoss(f failure) (EvidenceFinding, *finding.Finding) {
-	lost := evidenceAboutServer(finding.Lost, f.server.pod, f.at)
-	lost.Nodes = []string{f.node, f.endpoint.Node}
+func (s *SeenEvidence) explainLoss(f failure) (EvidenceFinding, finding.Finding) {
+	lost := finding.Loss{Kind: finding.Lost, Nodes: []string{f.node, f.endpoint.Node}}
+	lost.Server, lost.Port = serverAndPort(f.server.pod, f.at)
 	if g := s.masked[f.at]; g != nil {
 		lost.Kind, lost.Reason = finding.DropsAsNode, g.Reason.String()
 		return Dropped, lost
 	}
-	if fault := s.probeFault(f.node, f.endpoint.Node); fault != nil {
+	if fault, ok := s.probeFault(f.node, f.endpoint.Node); ok {
 		return findingOf(fault), fault
 	}
 	return Unanswered, lost
@@ -210,7 +209,6 @@ func (s *SeenEvidence) addCounts(r *EvidenceReport, failures []failure) {
 	})
 	r.Finding = sum.lastResult()
 	r.Findings = s.counts(&sum, r.Worked, rows)
-	r.Counts = finding.Text(r.Findings...)
 }
 
 // isRepeated reports whether a node has forwarded the connections of a row, and the backend's node has seen them fail too.
@@ -258,19 +256,19 @@ func (g *EvidenceGroup) lastResult() EvidenceFinding {
 }
 
 // counts says what was recorded, and what came last.
-func (s *SeenEvidence) counts(sum *EvidenceGroup, worked flows.Tally, rows []row) []*finding.Finding {
+func (s *SeenEvidence) counts(sum *EvidenceGroup, worked flows.Tally, rows []row) []finding.Finding {
 	a := s.q.Answer
 	settled := sum.Answered.Count + sum.Refused.Count + sum.Unanswered.Count
 	if settled+sum.Dropped.Count+sum.Opened == 0 {
-		return finding.Of(&finding.Finding{Kind: s.whyNoEvidence()})
+		return finding.Of(s.whyNoEvidence())
 	}
-	counts := &finding.Finding{Kind: finding.Counts, Reason: s.counted.text}
+	counts := finding.Counts{Kind: finding.CountsInOrder, Period: s.counted.text}
 	if s.q.ClientPods == nil && a.From.Endpoint != nil && slices.ContainsFunc(rows, func(x row) bool { return !x.Own }) {
-		counts.Subject = workload.NameOf(a.From.String())
+		counts.Workload = workload.NameOf(a.From.String())
 	}
-	add := func(kind string, t flows.Tally) {
+	add := func(kind finding.Kind[finding.Tally], t flows.Tally) {
 		if t.Count > 0 {
-			counts.Because = append(counts.Because, &finding.Finding{Kind: kind, Count: t.Count})
+			counts.Tallies = append(counts.Tallies, finding.Tally{Kind: kind, Count: t.Count})
 		}
 	}
 	add(finding.CountAnswered, sum.Answered)
@@ -283,9 +281,9 @@ func (s *SeenEvidence) counts(sum *EvidenceGroup, worked flows.Tally, rows []row
 	failedEarlier := func(x row) bool {
 		return x.Refused.Count+x.Unanswered.Count+x.Dropped.Count > 0 && x.NoFailureBeforeNS <= sum.Answered.LastNS
 	}
-	inOrder := len(counts.Because) == 2 && sum.Answered.Count > 0 && !slices.ContainsFunc(rows, failedEarlier)
+	inOrder := len(counts.Tallies) == 2 && sum.Answered.Count > 0 && !slices.ContainsFunc(rows, failedEarlier)
 	switch {
-	case inOrder, len(counts.Because) < 2:
+	case inOrder, len(counts.Tallies) < 2:
 	case sum.lastResult() == Answered:
 		counts.Kind = finding.CountsThenAnswer
 	default:
@@ -293,25 +291,25 @@ func (s *SeenEvidence) counts(sum *EvidenceGroup, worked flows.Tally, rows []row
 	}
 	all := finding.Of(counts)
 	if sum.Opened > settled {
-		all = append(all, &finding.Finding{Kind: finding.Unsettled})
+		all = append(all, finding.Unsettled)
 	}
 	if a.Request != nil || a.ServerName != "" || a.DNSName != "" {
-		all = append(all, &finding.Finding{Kind: finding.AllRequests})
+		all = append(all, finding.AllRequests)
 	}
 	if worked.Count == 0 {
-		return append(all, &finding.Finding{Kind: finding.NoneWorked})
+		return append(all, finding.NoneWorked)
 	}
-	return append(all, &finding.Finding{Kind: finding.LastWorked, TimeUnixNs: worked.LastNS, Revisions: []uint64{uint64(worked.Revision)}})
+	return append(all, finding.LastWorked{TimeNS: worked.LastNS, Revision: worked.Revision})
 }
 
-func (s *SeenEvidence) whyNoEvidence() (kind string) {
+func (s *SeenEvidence) whyNoEvidence() finding.Finding {
 	a := s.q.Answer
 	read := slices.ContainsFunc(slices.Collect(maps.Values(s.records)), func(r *EvidenceRecord) bool { return r.Problem == "" })
 	switch {
 	case !read:
-		return finding.NoRecord
+		return finding.Gap{Kind: finding.NoRecord}
 	case a.Name != nil && a.Service == nil && a.Name.Query != verdict.QueryAllowed:
-		return finding.NoFlowsForName
+		return finding.Gap{Kind: finding.NoFlowsForName}
 	}
 	return finding.NoFlows
 }
@@ -321,12 +319,13 @@ func (s *SeenEvidence) addIncomplete(r *EvidenceReport) {
 	for _, node := range s.Nodes() {
 		record := s.records[node]
 		isGap := func(g flows.Gap) bool { return !g.Stopped && g.ToNS > record.BeginsNS }
-		f := &finding.Finding{Nodes: []string{node}}
+		f := finding.Gap{Nodes: []string{node}}
 		switch {
 		case record == nil:
 			continue
 		case record.Silent:
 			f.Kind, f.Detail = finding.FlowsMissing, "its agent does not answer"
+			r.Silent = append(r.Silent, node)
 		case record.Problem != "":
 			f.Kind, f.Detail = finding.FlowsMissing, record.Problem
 		case slices.ContainsFunc(record.Gaps, isGap):
@@ -340,6 +339,5 @@ func (s *SeenEvidence) addIncomplete(r *EvidenceReport) {
 			continue
 		}
 		r.Findings = append(r.Findings, f)
-		r.Incomplete = append(r.Incomplete, finding.Text(f))
 	}
 }

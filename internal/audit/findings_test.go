@@ -27,7 +27,7 @@ func admits(rules string) string {
 
 // brief returns the sentences that the short answer has in some parts.
 func brief(found *Investigation, parts ...finding.Part) string {
-	return finding.Text(finding.In(finding.Brief(finding.Rank(found.All())), parts...)...)
+	return finding.Text(finding.In(finding.Brief(slices.Concat(found.Answer.Conclusion, found.explanation(), found.Answer.Assumptions)), parts...)...)
 }
 
 func TestTheNearestMiss(t *testing.T) {

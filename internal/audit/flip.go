@@ -7,6 +7,7 @@ import (
 
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/verdict"
+	"github.com/varve-net/varve/verdict/finding"
 )
 
 // Flip is a change of the result of a question. A record caused it, or an address that From had learned for a name
@@ -59,7 +60,7 @@ func standingOf(a *verdict.Answer) standing {
 	if a.Result == verdict.ResultAllowed || a.Result == verdict.ResultPolicy {
 		return standing{outcome: outcomeOf(a)}
 	}
-	s := standing{outcome: outcomeOf(a), reason: a.Result, text: a.Text}
+	s := standing{outcome: outcomeOf(a), reason: a.Result, text: finding.Text(a.Conclusion...)}
 	if a.Service != nil {
 		s.blocked = a.Service.Blocked
 	}
@@ -81,7 +82,7 @@ func gradeOf(r verdict.Result) verdict.Result {
 // searcher searches the flips of a question.
 type searcher struct {
 	*Auditor
-	q Question
+	q Query
 }
 
 // A search goes through spans of revisions. The first one is small, because most questions
@@ -102,11 +103,7 @@ var errFound = errors.New("found")
 // An outcome can change and change back, so a binary search would not find it. The search
 // goes back in spans of growing length. In each span it looks at the stream name of every
 // record, and folds and judges only the records that the filter keeps.
-func (a *Auditor) LastFlip(ctx context.Context, q Question, at log.Revision) (*Flip, error) {
-	q, err := q.parse()
-	if err != nil {
-		return nil, err
-	}
+func (a *Auditor) LastFlip(ctx context.Context, q Query, at log.Revision) (*Flip, error) {
 	flip, err := searcher{a, q}.last(ctx, at)
 	if err != nil || flip == nil {
 		return nil, err
@@ -143,7 +140,7 @@ func (a searcher) last(ctx context.Context, at log.Revision) (last *Flip, err er
 }
 
 // end returns the time at which a search up to a revision ends.
-func (a *Auditor) end(ctx context.Context, q Question, at log.Revision) (int64, error) {
+func (a *Auditor) end(ctx context.Context, q Query, at log.Revision) (int64, error) {
 	if q.TimeNS != 0 {
 		return q.TimeNS, nil
 	}
@@ -152,11 +149,7 @@ func (a *Auditor) end(ctx context.Context, q Question, at log.Revision) (int64, 
 }
 
 // NextFlip finds the first flip after one revision and up to another. Nil: there is none.
-func (a *Auditor) NextFlip(ctx context.Context, q Question, after, until log.Revision) (*Flip, error) {
-	q, err := q.parse()
-	if err != nil {
-		return nil, err
-	}
+func (a *Auditor) NextFlip(ctx context.Context, q Query, after, until log.Revision) (*Flip, error) {
 	end, err := a.end(ctx, q, until)
 	if err != nil {
 		return nil, err
@@ -183,11 +176,7 @@ func (a *Auditor) NextFlip(ctx context.Context, q Question, after, until log.Rev
 }
 
 // Flips calls fn for every flip after one revision and up to another, in order.
-func (a *Auditor) Flips(ctx context.Context, q Question, after, until log.Revision, fn func(Flip) error) error {
-	q, err := q.parse()
-	if err != nil {
-		return err
-	}
+func (a *Auditor) Flips(ctx context.Context, q Query, after, until log.Revision, fn func(Flip) error) error {
 	end, err := a.end(ctx, q, until)
 	if err != nil {
 		return err

@@ -18,10 +18,9 @@ import (
 )
 
 // simpleOutcome answers a question at a View in the simplest way: with all tables of all nodes.
-func simpleOutcome(t *testing.T, m *memory, q Question, at log.Revision, timeNS int64) Outcome {
+func simpleOutcome(t *testing.T, m *memory, q Query, at log.Revision, timeNS int64) Outcome {
 	t.Helper()
 	view := m.Views[at]
-	q, _ = q.parse()
 	resolved, err := q.resolve(view)
 	if errors.Is(err, past.ErrAbsent) {
 		return Absent
@@ -47,7 +46,7 @@ func simpleOutcome(t *testing.T, m *memory, q Question, at log.Revision, timeNS 
 const tick = int64(500 * time.Millisecond)
 
 // walk judges at every revision and, after each, at every tick until the next revision.
-func walk(t *testing.T, m *memory, q Question) (flips []Flip, seen [3]int) {
+func walk(t *testing.T, m *memory, q Query) (flips []Flip, seen [3]int) {
 	t.Helper()
 	before := simpleOutcome(t, m, q, 0, 0)
 	judge := func(f Flip) {
@@ -114,21 +113,21 @@ func TestSearchEqualsWalk(t *testing.T) {
 			}
 		}
 		a := &Auditor{Past: m, span: 8}
-		for _, q := range []Question{
-			{From: "default/web", To: "shop/db", Port: port("80")},
-			{From: "shop/web", To: "shop/db", Port: port("http")},
-			{From: "default/web", To: "web", Port: port("http/tcp")},
-			{From: "10.0.0.4", To: "10.0.0.5", Port: port("80/tcp")},
-			{From: "10.0.0.2", To: "shop/db", Port: port("53/udp")},
-			{From: "192.0.2.7", To: "default/web", Port: port("80")},
-			{From: "default/db", To: "192.0.2.200", Port: port("80")},
-			{From: "shop/other", To: "fd00::6", Port: port("8/icmp")},
-			{From: "shop/other", To: "fd00::6", Port: port("128/icmpv6")},
-			{From: "web", To: "reserved:world", Port: port("80")},
-			{From: "web", To: "192.0.2.7", Port: port("80")},
-			{From: "web", To: "api.example.com", Port: port("80")},
-			{From: "10.0.0.4", To: "www.example.com", Port: port("80")},
-			{From: "shop/db", To: "2001:db8::7", Port: port("80")},
+		for _, q := range []Query{
+			{From: named("default/web"), To: named("shop/db"), Port: port("80")},
+			{From: named("shop/web"), To: named("shop/db"), Port: port("http")},
+			{From: named("default/web"), To: named("web"), Port: port("http/tcp")},
+			{From: named("10.0.0.4"), To: named("10.0.0.5"), Port: port("80/tcp")},
+			{From: named("10.0.0.2"), To: named("shop/db"), Port: port("53/udp")},
+			{From: named("192.0.2.7"), To: named("default/web"), Port: port("80")},
+			{From: named("default/db"), To: named("192.0.2.200"), Port: port("80")},
+			{From: named("shop/other"), To: named("fd00::6"), Port: port("8/icmp")},
+			{From: named("shop/other"), To: named("fd00::6"), Port: port("128/icmpv6")},
+			{From: named("web"), To: named("reserved:world"), Port: port("80")},
+			{From: named("web"), To: named("192.0.2.7"), Port: port("80")},
+			{From: named("web"), To: named("api.example.com"), Port: port("80")},
+			{From: named("10.0.0.4"), To: named("www.example.com"), Port: port("80")},
+			{From: named("shop/db"), To: named("2001:db8::7"), Port: port("80")},
 		} {
 			walk, seen := walk(t, m, q)
 			for o, n := range seen {
@@ -161,7 +160,7 @@ func TestSearchEqualsWalk(t *testing.T) {
 	}
 }
 
-func checkNext(t *testing.T, a *Auditor, m *memory, q Question, after, until log.Revision, walk []Flip) {
+func checkNext(t *testing.T, a *Auditor, m *memory, q Query, after, until log.Revision, walk []Flip) {
 	t.Helper()
 	q.SinceNS = m.Views[after].TimeNS() + tick
 	var want []Flip
@@ -178,7 +177,7 @@ func checkNext(t *testing.T, a *Auditor, m *memory, q Question, after, until log
 	equalFlips(t, fmt.Sprintf("%+v, first after %d", q, after), m, want, flipList(got))
 }
 
-func checkLast(t *testing.T, a *Auditor, m *memory, q Question, at log.Revision, walk []Flip) {
+func checkLast(t *testing.T, a *Auditor, m *memory, q Query, at log.Revision, walk []Flip) {
 	t.Helper()
 	q.TimeNS = m.Views[at].TimeNS() + tick
 	var want []Flip
@@ -226,7 +225,7 @@ spec: {endpointSelector: {matchLabels: {app: db}}, ingress: [{}]}`
 	m.must(m.delete(ref))
 	m.apply(guard)
 	var got []string
-	err := (&Auditor{Past: m}).Flips(t.Context(), Question{From: "web", To: "db", Port: Port{Protocol: 6, Number: 80}}, 0, m.Newest(), func(f Flip) error {
+	err := (&Auditor{Past: m}).Flips(t.Context(), Query{From: named("web"), To: named("db"), Port: Port{Protocol: 6, Number: 80}}, 0, m.Newest(), func(f Flip) error {
 		got = append(got, fmt.Sprintf("%d %s", f.Revision, f.After))
 		return nil
 	})
@@ -251,7 +250,7 @@ func TestFlipsInAClusterWithItsOwnPool(t *testing.T) {
 	}}}))
 	m.must(m.pod("one", "default", "db", 6, nil))
 	var got []string
-	err := (&Auditor{Past: m}).Flips(t.Context(), Question{From: "web", To: "db", Port: Port{Protocol: 6, Number: 80}}, 0, m.Newest(), func(f Flip) error {
+	err := (&Auditor{Past: m}).Flips(t.Context(), Query{From: named("web"), To: named("db"), Port: Port{Protocol: 6, Number: 80}}, 0, m.Newest(), func(f Flip) error {
 		got = append(got, fmt.Sprintf("%d %s", f.Revision, f.After))
 		return nil
 	})

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/varve-net/varve/api/findingpb"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/kit/peerref"
 	"github.com/varve-net/varve/log"
@@ -34,9 +33,9 @@ type Investigation struct {
 	Behind *Diagnosis
 }
 
-// All returns all that was found, without a rank.
-func (i *Investigation) All() []*findingpb.Finding {
-	all := slices.Concat(i.Why.All(), i.Evidence.Findings)
+// explanation returns what was found beside the verdict.
+func (i *Investigation) explanation() []finding.Finding {
+	all := slices.Concat(i.Why.explanation(), i.Evidence.Findings)
 	if i.Behind != nil {
 		all = append(finding.Without(all, finding.Trial), i.Behind.Findings...)
 	}
@@ -51,10 +50,11 @@ type inquiry struct {
 	report   *EvidenceReport
 	// For a service that is given by its name: the log denies the look-up that its client needs, and the client's queries fail.
 	lookupDenied, queriesFail bool
+	aboutOneRequest           bool
 }
 
 // Investigate is [Auditor.Why] with evidence. For the present, its diagnosis also says what else a remedy does.
-func (a *Auditor) Investigate(ctx context.Context, q Question, at log.Revision, from Sources) (*Investigation, error) {
+func (a *Auditor) Investigate(ctx context.Context, q Query, at log.Revision, from Sources) (*Investigation, error) {
 	out, in, err := a.investigate(ctx, q, at, from)
 	if err != nil {
 		return nil, err
@@ -80,10 +80,9 @@ func (a *Auditor) Investigate(ctx context.Context, q Question, at log.Revision, 
 }
 
 // investigate is Investigate without questions about other connections.
-func (a *Auditor) investigate(ctx context.Context, q Question, at log.Revision, from Sources) (*Investigation, *inquiry, error) {
-	in := &inquiry{Sources: from}
-	q.inquiry = in
-	why, err := a.Why(ctx, q, at)
+func (a *Auditor) investigate(ctx context.Context, q Query, at log.Revision, from Sources) (*Investigation, *inquiry, error) {
+	in := &inquiry{Sources: from, aboutOneRequest: q.Request != nil || q.ServerName != "" || q.DNSName != ""}
+	why, err := a.why(ctx, q, at, in)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -92,7 +91,7 @@ func (a *Auditor) investigate(ctx context.Context, q Question, at log.Revision, 
 		return out, in, nil
 	}
 	if in.report.HasWrongServer() {
-		out.Behind, err = a.diagnoseServer(ctx, why.Question, in.question.View)
+		out.Behind, err = a.diagnoseServer(ctx, why.Query, in)
 	}
 	if out.Behind == nil && err == nil {
 		out.Changes, err = a.changesSinceWorked(ctx, in)
@@ -101,18 +100,16 @@ func (a *Auditor) investigate(ctx context.Context, q Question, at log.Revision, 
 }
 
 // client returns the source of the question, as it was given.
-func (i *Investigation) client() peerref.Name { return cmp.Or(i.workloads.From, i.from) }
+func (i *Investigation) client() peerref.Name { return cmp.Or(i.workloads.From, i.From) }
 
-// about returns a finding about the connection, with what stops it.
-func (i *Investigation) about(kind string) *finding.Finding {
-	f := i.headline()
-	f.Kind = kind
-	f.Because = finding.In(finding.Brief(finding.Rank(i.All())), finding.Verdict, finding.Rule, finding.Failure)
-	return f
+// fault returns a finding about the connection to a DNS server, with what stops it.
+func (i *Investigation) fault(kind finding.Kind[finding.DNSFault]) finding.DNSFault {
+	brief := finding.Brief(slices.Concat(i.Answer.Conclusion, i.explanation()))
+	return finding.DNSFault{Kind: kind, Link: i.headline().Link, Because: finding.In(brief, finding.Verdict, finding.Rule, finding.Failure)}
 }
 
 // adopt makes the failure of another connection the problem of this one.
-func (i *Investigation) adopt(other *Investigation, what EvidenceFinding, why ...*finding.Finding) {
+func (i *Investigation) adopt(other *Investigation, what EvidenceFinding, why ...finding.Finding) {
 	sinceNS := other.Evidence.FailingSinceNS
 	if other.Answer.Refused() && other.Flip != nil {
 		sinceNS = other.Flip.TimeNS
@@ -138,10 +135,10 @@ func (in *inquiry) gather(ctx context.Context, a *Auditor, w *Why, view fsm.View
 			return a.wereBackends(ctx, w.Answer, groups)
 		},
 	}
-	in.question.Dialled = w.to.Addr
+	in.question.Dialled = w.To.Addr
 	if name := w.Answer.Name; name != nil && w.Answer.Service == nil && name.Query == verdict.QueryAllowed {
 		after := max(a.Past.Oldest(), view.Revision()-min(view.Revision(), a.firstSpan()))
-		_, err := a.findNames(ctx, w.Question, after, view, func(_ log.Revision, got lookedUp) {
+		_, err := a.findNames(ctx, w.Query, after, view, func(_ log.Revision, got lookedUp) {
 			in.question.Resolved = append(in.question.Resolved, got[name.Asked]...)
 		})
 		if err := ignoreDamage(ctx, err); err != nil {
@@ -160,13 +157,12 @@ func (in *inquiry) gather(ctx context.Context, a *Auditor, w *Why, view fsm.View
 	return in.checkLookup(ctx, w)
 }
 
-// workedAt returns the last revision at which such a connection was answered; 0 if none is known.
-func (q Question) workedAt() log.Revision {
-	aboutOneRequest := q.Request != nil || q.ServerName != "" || q.DNSName != ""
-	if q.inquiry == nil || aboutOneRequest { // evidence is about all requests
+// workedAt returns the last revision at which such a connection was answered; 0 if none is known. in may be nil.
+func (in *inquiry) workedAt() log.Revision {
+	if in == nil || in.aboutOneRequest { // evidence is about all requests
 		return 0
 	}
-	return q.inquiry.report.Worked.Revision
+	return in.report.Worked.Revision
 }
 
 // maxChanges limits [Investigation.Changes].
@@ -182,7 +178,7 @@ func (a *Auditor) changesSinceWorked(ctx context.Context, in *inquiry) (all []Ev
 		all, err = a.nodeEvents(ctx, in.seen.Nodes(), max(worked-1, a.Past.Oldest()), view.Revision()) // the log has a setting before the kernel
 	}
 	added := newBackends(view, in.question.Answer, worked, in.report)
-	notTheServer := finding.First(in.report.Findings, finding.Lost) != nil ||
+	notTheServer := finding.Has(in.report.Findings, finding.Lost) ||
 		slices.Contains([]EvidenceFinding{Unreachable, MTU, Dropped}, in.report.Finding)
 	if notTheServer || len(added) == 0 || err != nil {
 		return all[max(0, len(all)-maxChanges):], err

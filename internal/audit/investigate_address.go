@@ -50,9 +50,9 @@ func (in *inquiry) blameOldAddress(ctx context.Context, out *Investigation) erro
 	return nil
 }
 
-func oldAddress(owner string, g *EvidenceGroup) *finding.Finding {
+func oldAddress(owner string, g *EvidenceGroup) finding.Finding {
 	failures := max(g.Refused.Count+g.Unanswered.Count, g.Dropped.Count)
-	return &finding.Finding{Kind: finding.OldAddress, Subject: owner, Found: finding.Strings(g.Server.Addr()), Count: failures}
+	return finding.OldAddress{Subject: owner, Address: g.Server.Addr().String(), Failures: failures}
 }
 
 // blameOldFrontend reports whether a group's address was the service's.

@@ -113,17 +113,16 @@ func newBackends(view fsm.View, answer *verdict.Answer, after log.Revision, repo
 }
 
 // diagnoseServer finds the change that has sent connections to a server which never answered. It returns nil if there is none.
-func (a *Auditor) diagnoseServer(ctx context.Context, q Question, view fsm.View) (*Diagnosis, error) {
-	in := q.inquiry
-	answer := in.question.Answer
-	if q.workedAt() == 0 || (answer.Name != nil && answer.Service == nil) {
+func (a *Auditor) diagnoseServer(ctx context.Context, q Query, in *inquiry) (*Diagnosis, error) {
+	answer, view := in.question.Answer, in.question.View
+	if in.workedAt() == 0 || (answer.Name != nil && answer.Service == nil) {
 		return nil, nil
 	}
-	d, err := a.newDiagnoser(ctx, q, view, nil)
+	d, err := a.newDiagnoser(ctx, q, view, nil, in)
 	if err != nil {
 		return nil, err
 	}
-	first := slices.Min(append(newBackends(view, answer, 0, in.report), q.workedAt()))
+	first := slices.Min(append(newBackends(view, answer, 0, in.report), in.workedAt()))
 	d.avoidsServers, d.oldest = true, max(d.oldest, first-min(first, d.firstSpan()))
 	out := d.diagnose()
 	if out.Finding != FindingBroken && in.report.Finding == Stranger {
@@ -146,7 +145,7 @@ func (d *diagnoser) removeStrangers(answer *verdict.Answer) *Diagnosis {
 	var changes []*trial.Change
 	for _, b := range answer.Service.Backends {
 		e := b.To.Endpoint
-		if e == nil || !d.q.inquiry.report.IsWrongServer(b) {
+		if e == nil || !d.in.report.IsWrongServer(b) {
 			continue
 		}
 		before := trial.Traits(e)
@@ -157,10 +156,9 @@ func (d *diagnoser) removeStrangers(answer *verdict.Answer) *Diagnosis {
 	if len(changes) == 0 || !d.helps(changes) {
 		return nil
 	}
-	out := newDiagnosis(FindingBroken, &finding.Finding{
-		Kind:    finding.StrangerLabel,
+	out := newDiagnosis(FindingBroken, finding.StrangerLabel{
 		Subject: workload.NameOf(changes[0].Pod.Ref.String()),
-		Found:   []string{key + "=" + x.Set.Selector[key]},
+		Label:   key + "=" + x.Set.Selector[key],
 	})
 	// The first pod of the workload is the cause, also if another one has replaced it.
 	revisions := revisionsOf(changes)
@@ -189,7 +187,7 @@ func (in *inquiry) blameService(ctx context.Context, out *Investigation) error {
 				}
 				behind, err := in.ask(ctx, out.client(), peerref.OfService(ref), Port{Protocol: a.Protocol, Number: uint16(p.Port)})
 				if behind != nil && behind.Behind != nil {
-					out.Evidence.Explain(&finding.Finding{Kind: finding.ServiceLeads, Service: ref.String()})
+					out.Evidence.Explain(finding.ServiceLeads{Service: ref.String()})
 					out.Behind, out.Changes = behind.Behind, nil
 				}
 				return err
@@ -202,7 +200,7 @@ func (in *inquiry) blameService(ctx context.Context, out *Investigation) error {
 // ask investigates another connection at the same moment. It returns nil if one of its ends does not exist.
 func (in *inquiry) ask(ctx context.Context, from, to peerref.Name, port Port) (*Investigation, error) {
 	answer := in.question.Answer
-	q := Question{Port: port, TimeNS: answer.TimeNS, TunnelPort: answer.TunnelPort}.Between(from, to)
+	q := Query{Port: port, TimeNS: answer.TimeNS, TunnelPort: answer.TunnelPort}.Between(peerref.Pair{From: from, To: to})
 	out, _, err := in.Whole.investigate(ctx, q, answer.Revision, in.Sources)
 	return out, ignoreAbsent(err)
 }

@@ -21,7 +21,7 @@ func (in *inquiry) blameDNS(ctx context.Context, out *Investigation) error {
 	if len(servers) == 0 {
 		return nil
 	}
-	cannot := &finding.Finding{Kind: finding.UpstreamFails, Client: client.Ref.String(), Name: strings.TrimSuffix(name, ".")}
+	cannot := finding.DNSFault{Kind: finding.UpstreamFails, Client: client.Ref.String(), Name: strings.TrimSuffix(name, ".")}
 	var upstream, own *Investigation
 	var err error
 	if server := in.podOfDNS(servers[0]); server != nil && out.Answer.Service == nil {
@@ -36,29 +36,28 @@ func (in *inquiry) blameDNS(ctx context.Context, out *Investigation) error {
 		}
 	}
 	if upstream != nil {
-		cannot.Because = finding.Of(upstream.about(finding.Upstream))
+		cannot.Because = finding.Of(upstream.fault(finding.Upstream))
 	}
 	switch {
 	case err != nil:
 	case out.Answer.Refused():
 		blocked(out.Diagnosis)
 	case own != nil && (upstream == nil || own.Answer.Refused()): // a denied query never gets to the upstream
-		asked := own.about(finding.LookupFails)
+		asked := own.fault(finding.LookupFails)
 		asked.Name = cannot.Name
 		out.adopt(own, DNS, asked)
 		blocked(out.Behind)
 	case upstream != nil:
 		out.adopt(upstream, DNS, cannot)
 	case lookups.Error != "":
-		cannot.Kind, cannot.Reason = finding.LookupError, lookups.Error
-		out.Evidence.Fail(DNS, 0, cannot)
+		out.Evidence.Fail(DNS, 0, finding.LookupError{Client: cannot.Client, Name: cannot.Name, Code: lookups.Error})
 		out.Diagnosis = nil
 	}
 	return err
 }
 
 // addObstacle adds the diagnosis of a second connection, which the first one needs.
-func (d *Diagnosis) addObstacle(problem *finding.Finding, other *Diagnosis) {
+func (d *Diagnosis) addObstacle(problem finding.Finding, other *Diagnosis) {
 	d.Allow = nil // it does not allow the second one
 	undone := slices.Concat(d.Causes, d.AlsoUndone)
 	remains := func(cause Event) bool {
@@ -69,7 +68,7 @@ func (d *Diagnosis) addObstacle(problem *finding.Finding, other *Diagnosis) {
 	}
 	d.withholdCommands()
 	other.withholdCommands()
-	d.add(&finding.Finding{Kind: finding.Obstacle, Because: append(finding.Of(problem), other.Findings...)})
+	d.add(finding.Obstacle{Because: append(finding.Of(problem), other.Findings...)})
 }
 
 // podOfDNS returns the endpoint of a DNS server, or a successor; nil if it is outside the cluster.
@@ -100,7 +99,7 @@ func (in *inquiry) failingDNS(ctx context.Context, client peerref.Name, servers 
 			failed[to] = true
 			return false
 		}
-		answer, err := in.Whole.Answer(ctx, Question{Port: port}.Between(client, to), in.question.Answer.Revision)
+		answer, err := in.Whole.Answer(ctx, Query{Port: port}.Between(peerref.Pair{From: client, To: to}), in.question.Answer.Revision)
 		return err != nil || (answer.Allowed() && in.isCurrent(s))
 	}
 	if len(servers) == 0 || slices.ContainsFunc(servers, works) {

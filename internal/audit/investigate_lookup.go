@@ -19,7 +19,7 @@ var kubeDNS = fsm.ServiceRef{Namespace: "kube-system", Name: "kube-dns"}
 
 // dnsServiceOf returns the service that the client of an answer is taken to ask.
 func dnsServiceOf(a *verdict.Answer) fsm.ServiceRef {
-	if f := finding.First(a.Conclusion, finding.NoDNSService); f != nil {
+	if f, _ := finding.First[finding.NoLookup](a.Conclusion); f.Kind == finding.NoDNSService {
 		return fsm.ServiceRef(fsm.ParseEndpointRef(f.Service))
 	}
 	return kubeDNS
@@ -30,26 +30,26 @@ func (w *Why) neededName() string {
 	if w.Answer.Name != nil {
 		return w.Answer.Name.Asked
 	}
-	return verdict.NameOfService(w.to.Service)
+	return verdict.NameOfService(w.To.Service)
 }
 
 // lookup returns the question for the DNS name of a service, if the log denies a look-up that the client needs.
-func (q Question) lookup() (_ Question, needed bool) {
-	if q.inquiry == nil || !q.inquiry.lookupDenied {
+func (in *inquiry) lookup(q Query) (_ Query, needed bool) {
+	if in == nil || !in.lookupDenied {
 		return q, false
 	}
 	return q.byDNSName(), true
 }
 
-func (q Question) byDNSName() Question {
-	return q.toward(peerref.OfDNSName(verdict.NameOfService(q.to.Service)))
+func (q Query) byDNSName() Query {
+	return q.toward(peerref.OfDNSName(verdict.NameOfService(q.To.Service)))
 }
 
 // checkLookup finds out whether the client can look up a service that was given by its name. A client that has connected
 // without a look-up needs none, unless a query of it has failed since.
 func (in *inquiry) checkLookup(ctx context.Context, w *Why) error {
 	client := w.Answer.From.Endpoint
-	toOtherService := w.to.IsService() && w.to.Service != kubeDNS
+	toOtherService := w.To.IsService() && w.To.Service != kubeDNS
 	if client == nil || !toOtherService || w.Answer.Name != nil {
 		return nil
 	}
@@ -62,20 +62,20 @@ func (in *inquiry) checkLookup(ctx context.Context, w *Why) error {
 	}
 	failedSince := len(servers) > 0 && servers[0].Fails && servers[0].LastNS > worked.LastNS
 	if worked.Revision > in.Whole.Past.Oldest() && !failedSince {
-		then := w.between(w.ofWorkloads(in.question.View)).byDNSName()
+		then := w.Between(w.ofWorkloads(in.question.View)).byDNSName()
 		then.TimeNS = 0
 		if deniedThen, err := in.whyNoLookup(ctx, then, min(worked.Revision, w.Revision)); deniedThen != nil || err != nil {
 			return err
 		}
 	}
-	f := &finding.Finding{Kind: finding.LookupDenied, Because: why}
+	f := finding.DNSQuery{Kind: finding.LookupDenied, Because: why}
 	if w.Answer.Allowed() {
 		f.Kind = finding.LookupNeeded
 	}
 	w.Findings = append(w.Findings, f)
 	in.lookupDenied = true
 	// The load balancer refuses such a query at the socket, which leaves no flow.
-	if finding.First(why, finding.NoBackend, finding.SelectsNothing, finding.NoReadyBackend) != nil {
+	if finding.Has(why, finding.NoBackend, finding.SelectsNothing, finding.NoReadyBackend) {
 		in.queriesFail = true
 	}
 	return nil
@@ -83,7 +83,7 @@ func (in *inquiry) checkLookup(ctx context.Context, w *Why) error {
 
 // checkNamesake says if a question about pods without flows may mean their service, since that has the name and the port.
 func (in *inquiry) checkNamesake(w *Why) {
-	asked := cmp.Or(w.workloads.To, w.to)
+	asked := cmp.Or(w.workloads.To, w.To)
 	x, exists := in.question.View.Service(fsm.ServiceRef(asked.Ref))
 	if !exists || in.report.Finding != None {
 		return
@@ -92,23 +92,23 @@ func (in *inquiry) checkNamesake(w *Why) {
 		return p.Port == uint32(w.Answer.Port) && (p.TargetName != "" || cmp.Or(p.TargetPort, p.Port) != p.Port)
 	}
 	if slices.ContainsFunc(x.Set.Ports, leadsElsewhere) {
-		w.assume(&finding.Finding{Kind: finding.Namesake, Service: x.Ref.String()})
+		w.assume(finding.Namesake{Service: x.Ref.String()})
 	}
 }
 
 // whyNoLookup returns what keeps a client from looking up a name at the cluster's DNS service; nil if nothing does.
-func (in *inquiry) whyNoLookup(ctx context.Context, q Question, at log.Revision) ([]*finding.Finding, error) {
+func (in *inquiry) whyNoLookup(ctx context.Context, q Query, at log.Revision) ([]finding.Finding, error) {
 	a, err := in.Whole.Answer(ctx, q, at)
 	if err != nil {
 		return nil, ignoreDamage(ctx, ignoreAbsent(err))
 	}
 	why := a.Conclusion
-	if besides := finding.First(a.Assumptions, finding.LookupDenied); besides != nil {
+	if besides, ok := finding.First[finding.DNSQuery](finding.In(a.Assumptions, finding.Lookup)); ok {
 		why = besides.Because
 	}
 	_, hasDNS := in.question.View.Service(kubeDNS)
-	refused := hasDNS && finding.First(why, finding.NameRefused) != nil
-	if !refused && finding.First(why, finding.NoDNSService) == nil {
+	refused := hasDNS && finding.Has(why, finding.NameRefused)
+	if !refused && !finding.Has(why, finding.NoDNSService) {
 		return nil, nil
 	}
 	return why, nil

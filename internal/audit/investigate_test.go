@@ -14,6 +14,7 @@ import (
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/policy"
 	"github.com/varve-net/varve/verdict"
+	"github.com/varve-net/varve/verdict/finding"
 	model "github.com/varve-net/varve/verdict/finding"
 )
 
@@ -295,7 +296,7 @@ func TestDNSLosesItsUpstream(t *testing.T) {
 		"client}").Replace(apiIngress("egress: [{toEntities: [cluster]}]")))
 	d := r.expect(client+" shop.example.com 443", None, false).Diagnosis
 	wantCauses(t, d, denied)
-	if d.Revert != "" || !strings.Contains(d.Text, "That is not enough") || !strings.Contains(d.Text, fmt.Sprint("revert ", closed)) {
+	if d.Revert != "" || !strings.Contains(finding.Text(d.Findings...), "That is not enough") || !strings.Contains(finding.Text(d.Findings...), fmt.Sprint("revert ", closed)) {
 		t.Errorf("a repair of the client alone is offered: %+v", d)
 	}
 }
@@ -359,7 +360,7 @@ func TestSettingsOfANodeAreChanges(t *testing.T) {
 	ended := r.setNode("two", func(j *eventpb.NodeJoined) { j.PolicyAuditMode, j.Labels = false, map[string]string{"rack": "7"} })
 	d := expectCauses(t, r.memory, client+" "+api2+" 8080", FindingBroken, ended).Diagnosis
 	const want = "node two changes policy-audit-mode=true to policy-audit-mode=false, gets the label rack=7"
-	if d.Causes[0].Text != want || d.Revert != "" || !strings.Contains(d.Text, "Start the agent of node two with --policy-audit-mode=true") {
+	if d.Causes[0].Text != want || d.Revert != "" || !strings.Contains(finding.Text(d.Findings...), "Start the agent of node two with --policy-audit-mode=true") {
 		t.Errorf("got %+v", d)
 	}
 	err := (&Auditor{Past: r.memory}).EventsBetween(t.Context(), 0, r.Newest(), func(e Event) error {

@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/kit/peerref"
 	"github.com/varve-net/varve/internal/testkit/genhistory"
 	"github.com/varve-net/varve/internal/testkit/memlog"
 	"github.com/varve-net/varve/internal/testkit/testevent"
@@ -161,13 +162,13 @@ func addressList(addrs []string) (out [][]byte) {
 
 // learns reports whether anyone had learned the address or the name of a question by a
 // revision. Then the outcome may change with time.
-func (m *memory) learns(q Question, at log.Revision) bool {
+func (m *memory) learns(q Query, at log.Revision) bool {
 	for n := range m.Views[at].Names() {
-		if strings.TrimSuffix(n.Name, ".") == q.To {
+		if strings.TrimSuffix(n.Name, ".") == q.To.String() {
 			return true
 		}
 		for _, a := range n.Addresses {
-			if a.Addr.String() == q.To {
+			if a.Addr.String() == q.To.String() {
 				return true
 			}
 		}
@@ -280,4 +281,13 @@ func drawPolicy(r *rand.Rand, namespace string) string {
 		side+"CIDR: [192.0.2.0/24]", side+"CIDRSet: [{cidr: 192.0.0.0/16, except: [192.0.2.0/28]}]")
 	ports := pick(r, "", "\n    toPorts: [{ports: [{port: http}]}]", "\n    toPorts: [{ports: [{port: '80', protocol: TCP}]}]", "\n    toPorts: [{ports: [{port: '53', protocol: UDP}]}]")
 	return "apiVersion: cilium.io/v2\n" + head + "\nspec:\n  endpointSelector: " + subject + "\n  " + section + ":\n  - " + peers + ports + "\n"
+}
+
+// named parses one end of a query.
+func named(words string) peerref.Name {
+	n, err := peerref.Parse(words)
+	if err != nil {
+		panic(err)
+	}
+	return n
 }

@@ -38,7 +38,7 @@ func continuesListing(r *log.Record, listing recorded.Listing) bool {
 func (a *Auditor) addListings(ctx context.Context, w *Why) error {
 	afterGap := w.FlipEvent != nil && w.FlipEvent.listing == recorded.LaterListing
 	if afterGap {
-		w.Findings = append(w.Findings, &finding.Finding{Kind: finding.AfterGap, TimeUnixNs: w.FlipEvent.EarliestNS})
+		w.Findings = append(w.Findings, finding.Late{Kind: finding.AfterGap, TimeNS: w.FlipEvent.EarliestNS})
 	}
 	hasChanged := w.Flip != nil && w.Flip.Before != Absent && !afterGap
 	if w.Outcome != Denied || hasChanged || len(w.Diagnosis.Causes) > 0 {
@@ -46,23 +46,27 @@ func (a *Auditor) addListings(ctx context.Context, w *Why) error {
 	}
 	const named = 2
 	policies := w.denyingPolicies()
-	var found []*finding.Finding
+	var found []finding.Finding
 	for _, revision := range policies[:min(len(policies), named)] {
 		e, err := a.event(ctx, revision)
 		if err != nil {
 			return err
 		}
-		kind := map[recorded.Listing]string{recorded.FirstListing: finding.AlreadySo, recorded.LaterListing: finding.ListedLater}[e.listing]
+		kinds := map[recorded.Listing]finding.Kind[finding.Listed]{
+			recorded.FirstListing: finding.AlreadySo,
+			recorded.LaterListing: finding.ListedLater,
+		}
+		kind := kinds[e.listing]
 		if kind == "" {
 			continue
 		}
-		written := &finding.Finding{Kind: finding.Written, Author: e.listed.GetManager(), TimeUnixNs: e.listed.GetWrittenUnixNs()}
+		written := finding.Written{Author: e.listed.GetManager(), TimeNS: e.listed.GetWrittenUnixNs()}
 		name := strings.TrimPrefix(e.Stream, "policy/")
-		found = append(found, &finding.Finding{Kind: kind, Denying: []string{name}, Because: finding.Of(written)})
+		found = append(found, finding.Listed{Kind: kind, Policy: name, Because: finding.Of(written)})
 	}
 	isFirst := func(e Event) bool { return e.listing == recorded.FirstListing }
 	if len(found) == 0 && w.Flip == nil && slices.ContainsFunc(w.Events, isFirst) {
-		found = finding.Of(&finding.Finding{Kind: finding.FoundFirst})
+		found = finding.Of(finding.FoundFirst)
 	}
 	w.Findings = append(w.Findings, found...)
 	return nil

@@ -22,11 +22,11 @@ import (
 type lookedUp map[string][]netip.Addr
 
 // asker answers a question in one View. change may edit the resolved question. The error is ErrAbsent if a party did not exist.
-type asker func(q Question, change ...func(*verdict.Question)) (*verdict.Answer, error)
+type asker func(q Query, change ...func(*verdict.Question)) (*verdict.Answer, error)
 
 // askerOf returns the asker for a View that verdicts follows. timeNS is that of all questions; 0: each one's own.
 func (a *Auditor) askerOf(ctx context.Context, view fsm.View, verdicts *verdict.Cache, timeNS int64) asker {
-	return func(q Question, change ...func(*verdict.Question)) (*verdict.Answer, error) {
+	return func(q Query, change ...func(*verdict.Question)) (*verdict.Answer, error) {
 		if timeNS != 0 {
 			q.TimeNS = timeNS
 		}
@@ -45,9 +45,9 @@ func allowsQuery(a *verdict.Answer) bool {
 }
 
 // works reports whether a connection works for a client that looks its names up again, whatever it still knows.
-func (l lookedUp) works(q Question, ask asker) (bool, error) {
+func (l lookedUp) works(q Query, ask asker) (bool, error) {
 	names := slices.Sorted(maps.Keys(l))
-	byAddress := q.to.Kind == peerref.Address
+	byAddress := q.To.Kind == peerref.Address
 	a, err := ask(q, func(q *verdict.Question) { q.NotLearned = names })
 	if err != nil || (byAddress && a.Allowed()) {
 		return err == nil, ignoreAbsent(err)
@@ -97,10 +97,10 @@ type nameFinder struct {
 }
 
 // newNameFinder begins with what the endpoints of an earlier View knew.
-func newNameFinder(q Question, now, earlier fsm.View, each func(log.Revision, lookedUp)) *nameFinder {
+func newNameFinder(q Query, now, earlier fsm.View, each func(log.Revision, lookedUp)) *nameFinder {
 	f := &nameFinder{found: lookedUp{}, each: each}
-	from, err := q.from.Find(now)
-	f.to, _ = q.to.Find(now) // zero if the state lacks it
+	from, err := q.From.Find(now)
+	f.to, _ = q.To.Find(now) // zero if the state lacks it
 	if err != nil || from.Endpoint == nil || f.to.Endpoint != nil {
 		return f
 	}
@@ -162,7 +162,7 @@ func (f *nameFinder) note(at log.Revision, all []flows.Opening) {
 
 // findNames reads the responses after one revision and up to that of a View.
 func (a *Auditor) findNames(
-	ctx context.Context, q Question, after log.Revision, now fsm.View, each func(log.Revision, lookedUp),
+	ctx context.Context, q Query, after log.Revision, now fsm.View, each func(log.Revision, lookedUp),
 ) (lookedUp, error) {
 	earlier, err := a.Past.View(ctx, after)
 	if err != nil {
@@ -178,7 +178,7 @@ func (a *Auditor) findNames(
 // lastKnown returns the addresses that the client last got for a name, if none is valid now and policy denies one of them.
 // Otherwise the answer would turn to "allowed" at the end of each TTL.
 func (a *Auditor) lastKnown(
-	ctx context.Context, q Question, view fsm.View, answer *verdict.Answer, flip *Flip,
+	ctx context.Context, q Query, view fsm.View, answer *verdict.Answer, flip *Flip,
 ) (out []verdict.LearnedAddress, err error) {
 	lacksAddress := answer.Name != nil && answer.Service == nil && !answer.Name.Judged.IsValid()
 	if q.supposed != nil || !lacksAddress || answer.Refused() {

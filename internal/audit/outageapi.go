@@ -19,8 +19,8 @@ import (
 	"github.com/varve-net/varve/internal/kit/api/apierr"
 	"github.com/varve-net/varve/internal/kit/api/fanout"
 	"github.com/varve-net/varve/internal/kit/api/states"
+	"github.com/varve-net/varve/internal/kit/coverage"
 	"github.com/varve-net/varve/internal/kit/past"
-	"github.com/varve-net/varve/internal/kit/unseen"
 	"github.com/varve-net/varve/policy"
 	"github.com/varve-net/varve/verdict/finding"
 )
@@ -82,12 +82,13 @@ func (s *OutageService) List(
 	}
 	out.Outages = x.outages()
 	out.NeverWorked += x.neverWorked
-	out.Doubts = finding.Doubts(append(unseen.OfCoverage(out.Coverage), x.unexamined, s.States.Stale(), blindRecorder(out, hasFlows))...)
+	gaps := slices.Concat(coverage.Gaps(out.Coverage), x.unexamined, s.States.Stale(), blindRecorder(out, hasFlows))
+	out.Doubts = finding.Encode(gaps...)
 	return connect.NewResponse(out), nil
 }
 
-// blindRecorder returns a doubt if a recorder has got no flows, or none of late. Unlike an agent, it may never get them.
-func blindRecorder(out *varvev1.ListOutagesResponse, hasFlows bool) *finding.Finding {
+// blindRecorder returns a gap if a recorder has got no flows, or none of late. Unlike an agent, it may never get them.
+func blindRecorder(out *varvev1.ListOutagesResponse, hasFlows bool) []finding.Gap {
 	const longestDelay = int64(30 * time.Second)
 	isLate := func(g *varvev1.FlowGap) bool {
 		return g.ToUnixNs >= out.Coverage.ToUnixNs && g.ToUnixNs-g.FromUnixNs > longestDelay
@@ -96,9 +97,9 @@ func blindRecorder(out *varvev1.ListOutagesResponse, hasFlows bool) *finding.Fin
 		switch {
 		case n.Node != recorded.Node:
 		case !hasFlows:
-			return &finding.Finding{Kind: finding.NothingRecorded, Reason: "start the recorder with --hubble or --hubble-file"}
+			return []finding.Gap{{Kind: finding.NothingRecorded, Reason: "start the recorder with --hubble or --hubble-file"}}
 		case !out.Coverage.FlowsGone && slices.ContainsFunc(n.Gaps, isLate):
-			return &finding.Finding{Kind: finding.FlowsGone}
+			return []finding.Gap{{Kind: finding.FlowsGone}}
 		}
 	}
 	return nil

@@ -47,7 +47,7 @@ func (x *examiner) ask(ctx context.Context, l *varvev1.LinkHistory, r *varvev1.F
 		return b, nil
 	}
 	why, err := x.Why(ctx, req, atNS)
-	onlyProbesKnow := err == nil && finding.First(why.Findings, finding.Lost) != nil
+	onlyProbesKnow := err == nil && finding.Has(finding.Decode(why.Findings...), finding.Lost)
 	if onlyProbesKnow && x.present && atNS == x.untilNS {
 		why, err = x.Why(ctx, req, 0)
 	}

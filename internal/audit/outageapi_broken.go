@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/varve-net/varve/api/findingpb"
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/internal/kit/workload"
 	"github.com/varve-net/varve/verdict"
@@ -135,8 +136,13 @@ func (b *broken) kind() string {
 }
 
 // place returns where an allowed connection ends.
-func (b *broken) place() *finding.Finding {
-	return append(finding.In(b.why.Findings, finding.Failure), new(finding.Finding))[0]
+func (b *broken) place() *findingpb.Finding {
+	for _, f := range b.why.Findings {
+		if f.Part == string(finding.Failure) {
+			return f
+		}
+	}
+	return new(findingpb.Finding)
 }
 
 // causeKey is equal for the links that one cause has broken. suspects counts for each node the broken paths that end there.

@@ -1,7 +1,6 @@
 package audit
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -38,7 +37,7 @@ type examiner struct {
 	mu          sync.Mutex
 	found       []*broken
 	neverWorked uint64
-	unexamined  *finding.Finding
+	unexamined  []finding.Gap // one at most
 }
 
 // examineAll takes links in the order of [links.failing]. The error is that of ctx.
@@ -72,9 +71,10 @@ func (x *examiner) note(found []*broken, worked bool, err error) {
 	defer x.mu.Unlock()
 	x.found = append(x.found, found...)
 	switch {
+	case err != nil && x.unexamined == nil:
+		x.unexamined = []finding.Gap{{Kind: finding.Unexamined, Count: 1, Detail: err.Error()}}
 	case err != nil:
-		x.unexamined = cmp.Or(x.unexamined, &finding.Finding{Kind: finding.Unexamined, Detail: err.Error()})
-		x.unexamined.Count++
+		x.unexamined[0].Count++
 	case !worked:
 		x.neverWorked++
 	}

@@ -55,21 +55,24 @@ func (x *examiner) newOutage(b *broken) *varvev1.Outage {
 	atNS := int64(0)
 	if !b.Open || !x.present {
 		atNS = b.askedNS
-		b.why.Findings = finding.Without(b.why.Findings, finding.Remedy) // it may not fit the present
-		if d := b.why.Diagnosis; d != nil {
-			d.Commands = nil
+		if d := b.why.Diagnosis; d != nil { // its remedies may not fit the present
+			d.Commands, d.Allow = nil, nil
+			refill(b.why)
 		}
 	}
 	o.Command = WhyCommand(b.BrokenLink, atNS)
 	return o
 }
 
+// refill makes the report of an answer again, after a change of its facts.
+func refill(w *varvev1.WhyResponse) { FillAnswer(w, finding.DecodeReport(w.Findings, w.Doubts)) }
+
 // addCommands completes the undo. That of one link takes back only the objects that it needs.
 func addCommands(w *varvev1.WhyResponse, commands []string) {
 	for _, command := range commands {
 		if d := w.Diagnosis; d != nil && !slices.Contains(d.Commands, command) {
 			d.Commands, d.Effect = append(d.Commands, command), nil
-			CompleteAnswer(w)
+			refill(w)
 		}
 	}
 }

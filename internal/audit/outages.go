@@ -3,12 +3,12 @@ package audit
 import (
 	"context"
 	"errors"
-	"strings"
 
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/flows"
 	"github.com/varve-net/varve/internal/kit/api/states"
 	"github.com/varve-net/varve/internal/kit/past"
+	"github.com/varve-net/varve/internal/kit/peerref"
 	"github.com/varve-net/varve/internal/kit/workload"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/verdict"
@@ -68,7 +68,7 @@ func (fi *OutageFinder) lastOutage(ctx context.Context, why *Why, until log.Revi
 	if until < why.Revision {
 		return last, nil
 	}
-	q := why.Question
+	q := why.Query
 	q.SinceNS, q.TimeNS = why.AskedNS, max(untilNS, why.AskedNS)
 	var again *Flip
 	err := fi.Auditor.Flips(ctx, q, why.Revision, until, func(f Flip) error {
@@ -96,7 +96,7 @@ func (fi *OutageFinder) lastOutage(ctx context.Context, why *Why, until log.Revi
 // endBySuccessor returns the end of an outage whose pods are gone, or nil if it lasts. It asks about the pods that the
 // workloads have now. If these have a later outage, it replaces o.why.
 func (fi *OutageFinder) endBySuccessor(ctx context.Context, o *outage, span *OutageSpan) (*Flip, error) {
-	q := o.why.Question
+	q := o.why.Query
 	q.From, q.To, q.TimeNS = successor(span.View, q.From), successor(span.View, q.To), span.ToNS
 	now, err := fi.Auditor.Why(ctx, q, span.View.Revision())
 	switch absent := errors.Is(err, past.ErrAbsent); {
@@ -116,14 +116,13 @@ func (fi *OutageFinder) endBySuccessor(ctx context.Context, o *outage, span *Out
 }
 
 // successor returns another pod of the same workload if a pod does not exist. Otherwise it returns its argument.
-func successor(view fsm.View, pod string) string {
-	namespace, name, _ := strings.Cut(pod, "/")
-	if _, exists := view.Endpoint(fsm.EndpointRef{Namespace: namespace, Name: name}); exists || name == "" {
+func successor(view fsm.View, pod peerref.Name) peerref.Name {
+	if _, exists := view.Endpoint(pod.Ref); exists || pod.Kind != peerref.Pod {
 		return pod
 	}
 	for e := range view.Endpoints() {
-		if e.Ref.Namespace == namespace && workload.NameOf(e.Ref.String()) == workload.NameOf(pod) {
-			return e.Ref.String()
+		if workload.NameOf(e.Ref.String()) == workload.NameOf(pod.Ref.String()) {
+			return peerref.OfPod(e.Ref)
 		}
 	}
 	return pod
@@ -169,7 +168,7 @@ func (fi *OutageFinder) Earlier(ctx context.Context, f *flows.Flow, beforeNS int
 		if beganBefore && (len(found) == 0 || BeganNS(found[len(found)-1]) < BeganNS(why)) {
 			found = append(found, why)
 		}
-		q := why.Question
+		q := why.Query
 		q.SinceNS, q.TimeNS = why.AskedNS, max(beforeNS, why.AskedNS)
 		var next *Flip
 		next, err = fi.Auditor.NextFlip(ctx, q, why.Revision, until)
@@ -203,7 +202,7 @@ func (fi *OutageFinder) StillRefused(ctx context.Context, way flows.Edge, f *flo
 	type subject struct{ from, to, refused string }
 	subjectOf := func(g *flows.Flow) subject {
 		q := QueryOf(g)
-		return subject{q.From, q.To, RefusalText(&g.Request)}
+		return subject{q.From.String(), q.To.String(), RefusalText(&g.Request)}
 	}
 	asked, broken := map[subject]bool{subjectOf(f): true}, fi.Flows.Broken(f)
 	var other flows.Flow

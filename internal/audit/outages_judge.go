@@ -7,6 +7,7 @@ import (
 
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/internal/flows"
+	"github.com/varve-net/varve/internal/kit/peerref"
 	"github.com/varve-net/varve/verdict/finding"
 )
 
@@ -20,20 +21,20 @@ func LogKnows(r abi.Reason) bool {
 }
 
 // Evaluate returns the log's answer for a flow, at the revision in force at that time. If it has none, problem says why.
-func (fi *OutageFinder) Evaluate(ctx context.Context, f *flows.Flow) (why *Why, problem *finding.Finding) {
+func (fi *OutageFinder) Evaluate(ctx context.Context, f *flows.Flow) (why *Why, problem finding.Finding) {
 	dropped, request := f.Verdict == flows.Dropped, f.Request.Kind() != ""
 	if request && dropped && !f.Reason.ByPolicy() {
-		return nil, &finding.Finding{Kind: finding.Unreadable, Detail: cmp.Or(f.Request.Problem, f.Reason.String())}
+		return nil, finding.Drop{Kind: finding.Unreadable, Detail: cmp.Or(f.Request.Problem, f.Reason.String())}
 	}
 	if dropped && !LogKnows(f.Reason) {
-		return nil, &finding.Finding{Kind: finding.NotPolicy, Reason: f.Reason.String()}
+		return nil, finding.Drop{Kind: finding.NotPolicy, Reason: f.Reason.String()}
 	}
 	q := QueryOf(f)
 	why, err := fi.why(ctx, f, q)
 	disagrees := err == nil && dropped && why.Outcome == Allowed
 	// A pod's name stands for its IPv4 address if it has both.
 	if disagrees && f.Dst.Is6() && f.DstName != "" {
-		q.To = f.Dst.String()
+		q.To = peerref.OfAddress(f.Dst)
 		why, err = fi.why(ctx, f, q)
 	}
 	cut := flows.CutFields(&f.Request)
@@ -41,40 +42,40 @@ func (fi *OutageFinder) Evaluate(ctx context.Context, f *flows.Flow) (why *Why, 
 	case err != nil:
 		return nil, FailedFlow(err)
 	case cut != nil && why.Answer.Egress.Requests != nil, cut != nil && why.Answer.Ingress.Requests != nil:
-		return nil, &finding.Finding{Kind: finding.CutText, Reason: strings.Join(cut, " and ")}
+		return nil, finding.Gap{Kind: finding.CutText, Reason: strings.Join(cut, " and ")}
 	case request && dropped && why.Outcome == Allowed:
 		const lacks = "the record lacks queries, headers, and TLS connections without a server name"
-		return nil, &finding.Finding{Kind: finding.Unrecorded, Detail: cmp.Or(f.Request.Problem, lacks)}
+		return nil, finding.Drop{Kind: finding.Unrecorded, Detail: cmp.Or(f.Request.Problem, lacks)}
 	case dropped && why.Outcome == Allowed:
 		return nil, fi.droppedAnyway(ctx, f, why)
 	case f.Untracked && !fi.Flows.Broken(f): // if connections to this port have worked, the packets are a client's
-		return nil, &finding.Finding{Kind: finding.Untracked}
+		return nil, finding.Untracked
 	}
 	return why, nil
 }
 
 // FailedFlow returns the problem that the log could not be asked.
-func FailedFlow(err error) *finding.Finding {
-	return &finding.Finding{Kind: finding.NoAnswer, Detail: err.Error()}
+func FailedFlow(err error) finding.Finding {
+	return finding.Drop{Kind: finding.NoAnswer, Detail: err.Error()}
 }
 
 // droppedAnyway says what this node knows about the drop of a flow that the log allows.
-func (fi *OutageFinder) droppedAnyway(ctx context.Context, f *flows.Flow, why *Why) *finding.Finding {
+func (fi *OutageFinder) droppedAnyway(ctx context.Context, f *flows.Flow, why *Why) finding.Finding {
 	view, err := fi.Auditor.Past.View(ctx, why.Revision)
 	if err != nil {
 		return FailedFlow(err)
 	}
-	if locked := fi.States.Lockdown(view, why.Answer, f.LastNS); locked != nil {
-		return &finding.Finding{Kind: finding.LockedDown, Because: finding.Of(locked)}
+	if locked, ok := fi.States.Lockdown(view, why.Answer, f.LastNS); ok {
+		return finding.LockedDown{Because: finding.Of(locked)}
 	}
-	return &finding.Finding{Kind: finding.Unexplained, Reason: f.Reason.String(), Revisions: []uint64{uint64(why.Revision)}}
+	return finding.Unexplained{Reason: f.Reason.String(), Revision: why.Revision}
 }
 
 // QueryOf returns the question that the log answers about a flow.
-func QueryOf(f *flows.Flow) Question {
-	q := Question{
-		From:   cmp.Or(f.SrcName, f.Src.String()),
-		To:     cmp.Or(f.DstName, f.Dst.String()),
+func QueryOf(f *flows.Flow) Query {
+	q := Query{
+		From:   peerref.OfFlow(f.SrcName, f.Src),
+		To:     peerref.OfFlow(f.DstName, f.Dst),
 		Port:   Port{Protocol: f.Protocol, Number: f.Port},
 		TimeNS: f.LastNS,
 	}
@@ -87,7 +88,7 @@ func QueryOf(f *flows.Flow) Question {
 }
 
 // why asks the log about a flow, at the revision that decided it.
-func (fi *OutageFinder) why(ctx context.Context, f *flows.Flow, q Question) (*Why, error) {
+func (fi *OutageFinder) why(ctx context.Context, f *flows.Flow, q Query) (*Why, error) {
 	why, err := fi.Auditor.Why(ctx, q, f.LastRevision)
 	if err != nil {
 		return nil, err

@@ -18,9 +18,9 @@ import (
 
 // filterFor returns the filter for a question in a span of revisions. For that it finds all that may be a party at
 // some time in the span, in the order of [verdict.Reach]. view is the state at the beginning of the span.
-func (a *Auditor) filterFor(ctx context.Context, q Question, view fsm.View, last log.Revision) (*recordFilter, error) {
+func (a *Auditor) filterFor(ctx context.Context, q Query, view fsm.View, last log.Revision) (*recordFilter, error) {
 	p := partyFinder{Auditor: a, recordFilter: newRecordFilter(nil), view: view, last: last}
-	for _, n := range []peerref.Name{q.from, q.to} {
+	for _, n := range []peerref.Name{q.From, q.To} {
 		if n.Kind == peerref.Pod {
 			p.addEndpoint(n.Ref)
 		}
@@ -29,7 +29,7 @@ func (a *Auditor) filterFor(ctx context.Context, q Question, view fsm.View, last
 		}
 	}
 	p.credentials = q.Port.Protocol == policy.ProtoTCP && verdict.ClusterPortIs(view, q.Port.Number)
-	to := q.to.Party // an endpoint or a node is the zero Party
+	to := q.To.Party // an endpoint or a node is the zero Party
 	if to.Addr.IsValid() {
 		p.addrs[to.Addr] = true
 	}
@@ -61,8 +61,8 @@ func (a *Auditor) filterFor(ctx context.Context, q Question, view fsm.View, last
 	if len(p.addrs) <= maxSearched {
 		p.dnsTerms = append(p.namesAsBytes(), p.addrsAsBytes()...)
 	}
-	if q.from.Kind == peerref.Address {
-		p.addrs[q.from.Addr] = true
+	if q.From.Kind == peerref.Address {
+		p.addrs[q.From.Addr] = true
 	}
 	return p.recordFilter, p.findEndpoints(ctx)
 }
@@ -167,8 +167,8 @@ func (p partyFinder) findLearned(ctx context.Context) error {
 }
 
 // findServices adds the services that ever had one of the addresses, or the port as a node port.
-func (p partyFinder) findServices(ctx context.Context, q Question) error {
-	toNode, err := p.mayBeNode(ctx, q.to)
+func (p partyFinder) findServices(ctx context.Context, q Query) error {
+	toNode, err := p.mayBeNode(ctx, q.To)
 	if err != nil || (!toNode && len(p.addrs) == 0) {
 		return err
 	}

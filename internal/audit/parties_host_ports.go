@@ -14,8 +14,8 @@ import (
 
 // findHostPorts adds the endpoints that have the port of the question as a host port at some time, on a node that the
 // client may dial.
-func (p partyFinder) findHostPorts(ctx context.Context, q Question) error {
-	toNode, err := p.mayBeNode(ctx, q.to)
+func (p partyFinder) findHostPorts(ctx context.Context, q Query) error {
+	toNode, err := p.mayBeNode(ctx, q.To)
 	if err != nil || (!toNode && len(p.addrs) == 0) {
 		return err
 	}

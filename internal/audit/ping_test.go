@@ -6,6 +6,7 @@ import (
 
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/verdict"
+	"github.com/varve-net/varve/verdict/finding"
 )
 
 func TestPingsToAnnouncedAddresses(t *testing.T) {
@@ -49,7 +50,7 @@ func TestPingsToAnnouncedAddresses(t *testing.T) {
 			t.Fatal(err)
 		}
 		if a.Result != c.want {
-			t.Errorf("%+v: %s: %s", c, a.Result, a.Text)
+			t.Errorf("%+v: %s: %s", c, a.Result, finding.Text(a.Conclusion...))
 		}
 	}
 }

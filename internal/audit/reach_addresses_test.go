@@ -8,6 +8,7 @@ import (
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/verdict"
+	"github.com/varve-net/varve/verdict/finding"
 )
 
 const (
@@ -77,8 +78,8 @@ func TestANameWithSomeDeniedAddresses(t *testing.T) {
 		expectAnswer(t, m, dialled(t, question), verdict.ResultAllowed, "") // an address that has expired does not count
 		deny := ", egressDeny: [{toCIDR: ['" + cidr + "']}]"
 		why := expectBlame(t, m, question, verdict.ResultSomeBackends, m.apply(webEgress(open+deny)))
-		if a := why.Answer; a.Name.Judged.String() != denied || a.Egress.Allowed || !strings.Contains(a.Text, "1 of the 3 addresses") {
-			t.Errorf("%s is denied, but the answer is for %s: %s", denied, a.Name.Judged, a.Text)
+		if a := why.Answer; a.Name.Judged.String() != denied || a.Egress.Allowed || !strings.Contains(finding.Text(a.Conclusion...), "1 of the 3 addresses") {
+			t.Errorf("%s is denied, but the answer is for %s: %s", denied, a.Name.Judged, finding.Text(a.Conclusion...))
 		}
 		m.apply(webEgress(toName + "]" + deny))
 		expectBlame(t, m, question, verdict.ResultDNSRefused, why.Flip.Revision)
@@ -130,7 +131,7 @@ func TestAPodByNameHasTwoFamilies(t *testing.T) {
 		"web 10.0.0.7 80", "10.0.0.5 db-2 80", "web db-2 8/icmp", "web db-2 128/icmpv6", "web web 80", "reserved:world db-2 80",
 	} {
 		a, err := auditor.Answer(t.Context(), dialled(t, q), m.Newest())
-		if err != nil || a.Caveat != "" || strings.Contains(a.Text, "Only IPv") {
+		if err != nil || finding.Text(a.Assumptions...) != "" || strings.Contains(finding.Text(a.Conclusion...), "Only IPv") {
 			t.Errorf("%s has one family, or one answer for both: %+v, %v", q, a, err)
 		}
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/verdict"
+	"github.com/varve-net/varve/verdict/finding"
 )
 
 const (
@@ -116,7 +117,7 @@ func TestARefusedSearchDomain(t *testing.T) {
 	}
 	expectAnswer(t, m, dialled(t, "web db.default.svc.cluster.local 80"), verdict.ResultAllowed, "musl")
 	a, err := (&Auditor{Past: m}).Answer(t.Context(), dialled(t, "web db.default.svc.cluster.local. 80"), m.Newest())
-	if err != nil || !a.Allowed() || a.Caveat != "" {
+	if err != nil || !a.Allowed() || finding.Text(a.Assumptions...) != "" {
 		t.Errorf("a name with a last dot: %+v, %v", a, err)
 	}
 }
@@ -173,7 +174,7 @@ func TestATargetPortThatNoBackendDeclares(t *testing.T) {
 		if err != nil || !a.Allowed() {
 			t.Fatalf("%+v, %v", a, err)
 		}
-		return a.Caveat
+		return finding.Text(a.Assumptions...)
 	}
 	undeclared := caveat("8081")
 	m.must(m.pod("one", "default", "db-3", 8, map[string]string{"app": "db"}, &eventpb.NamedPort{Name: "http", Protocol: 6, Port: 8080}))

@@ -12,6 +12,7 @@ import (
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/policy"
 	"github.com/varve-net/varve/verdict"
+	"github.com/varve-net/varve/verdict/finding"
 )
 
 const (
@@ -29,14 +30,14 @@ func forNodes(spec string) string {
 }
 
 // expectAnswer checks the result of a question, and a part of its caveat.
-func expectAnswer(t *testing.T, m *memory, q Question, result verdict.Result, caveat string) {
+func expectAnswer(t *testing.T, m *memory, q Query, result verdict.Result, caveat string) {
 	t.Helper()
 	a, err := (&Auditor{Past: m}).Answer(t.Context(), q, m.Newest())
 	if err != nil {
 		t.Fatalf("%s to %s: %v", q.From, q.To, err)
 	}
-	if a.Result != result || !strings.Contains(a.Caveat, caveat) {
-		t.Errorf("%s to %s: %s (%s) with the caveat %q; want %s with %q", q.From, q.To, a.Result, a.Text, a.Caveat, result, caveat)
+	if a.Result != result || !strings.Contains(finding.Text(a.Assumptions...), caveat) {
+		t.Errorf("%s to %s: %s (%s) with the caveat %q; want %s with %q", q.From, q.To, a.Result, finding.Text(a.Conclusion...), finding.Text(a.Assumptions...), result, caveat)
 	}
 }
 
@@ -107,7 +108,7 @@ func TestANewServiceBreaksNothing(t *testing.T) {
 	}
 	const doubt = "may never have worked. For what denies it, ask about db.default.svc.cluster.local."
 	why, err := (&Auditor{Past: m}).Why(t.Context(), dialled(t, "web db.default 80"), m.Newest())
-	if err != nil || !strings.Contains(why.Answer.Caveat, doubt) {
+	if err != nil || !strings.Contains(finding.Text(why.Answer.Assumptions...), doubt) {
 		t.Errorf("for a short name: %+v, %v", why, err)
 	}
 }
@@ -199,8 +200,8 @@ func TestAFailedHealthCheckIsBlamedOnWhatStopsItsProbes(t *testing.T) {
 				return
 			}
 			why := expectBlame(t, m, "web 10.96.0.50 80", verdict.ResultNoBackend, cause)
-			if why.Trigger == nil || why.Trigger.Revision != failed || !strings.Contains(why.Answer.Text, "cnp/default/db") {
-				t.Errorf("the trigger is %+v, want revision %d: %s", why.Trigger, failed, why.Answer.Text)
+			if why.Trigger == nil || why.Trigger.Revision != failed || !strings.Contains(finding.Text(why.Answer.Conclusion...), "cnp/default/db") {
+				t.Errorf("the trigger is %+v, want revision %d: %s", why.Trigger, failed, finding.Text(why.Answer.Conclusion...))
 			}
 		})
 	}
@@ -224,14 +225,14 @@ func TestARepairedMistakeIsNoCause(t *testing.T) {
 func expectSecondCause(t *testing.T, why *Why, second log.Revision) {
 	t.Helper()
 	if second == 0 {
-		if why.Answer.Caveat != "" {
-			t.Errorf("undoing revision %d is enough, but: %s", why.Flip.Revision, why.Answer.Caveat)
+		if finding.Text(why.Answer.Assumptions...) != "" {
+			t.Errorf("undoing revision %d is enough, but: %s", why.Flip.Revision, finding.Text(why.Answer.Assumptions...))
 		}
 		return
 	}
 	want := fmt.Sprintf("Undoing revision %d is not enough. Without it, revision %d, by unix:uid=1000", why.Flip.Revision, second)
-	if !strings.Contains(why.Answer.Caveat, want) {
-		t.Errorf("the caveat lacks %q: %s", want, why.Answer.Caveat)
+	if !strings.Contains(finding.Text(why.Answer.Assumptions...), want) {
+		t.Errorf("the caveat lacks %q: %s", want, finding.Text(why.Answer.Assumptions...))
 	}
 	if !slices.ContainsFunc(why.Events, func(e Event) bool {
 		return e.Revision == second && len(e.Roles) > 0
@@ -290,8 +291,8 @@ func TestAServiceDependsOnKubeProxy(t *testing.T) {
 		"web db-2 80":                "",
 	} {
 		a, err := (&Auditor{Past: m, KubeProxyNode: "one"}).Answer(t.Context(), dialled(t, question), m.Newest())
-		unwanted := err == nil && want == "" && a.Caveat != ""
-		if err != nil || !strings.Contains(a.Caveat, want) || unwanted {
+		unwanted := err == nil && want == "" && finding.Text(a.Assumptions...) != ""
+		if err != nil || !strings.Contains(finding.Text(a.Assumptions...), want) || unwanted {
 			t.Errorf("%s: %+v, %v; want the caveat %q", question, a, err, want)
 		}
 	}

@@ -29,7 +29,7 @@ type Allow struct {
 
 // addRemedies says what else the undoing does, and adds the narrowest policies. It does so only for the present.
 func (d *diagnoser) addRemedies(out *Diagnosis) {
-	in := d.q.inquiry
+	in := d.in
 	if in == nil || !in.Present || d.err != nil {
 		return
 	}
@@ -66,7 +66,7 @@ func (d *diagnoser) addSetting(out *Diagnosis) {
 	if d.works(state, d.q, d.keep) || state.MatchNodes() != nil || !d.works(state, d.q, d.keep) {
 		return
 	}
-	out.add(&finding.Finding{Kind: finding.MatchNodes, Reason: advise.NodeBlockRemedy})
+	out.add(finding.MatchNodes{Remedy: advise.NodeBlockRemedy})
 }
 
 // lacksCilium reports whether a recorder's cluster may not enforce a CiliumNetworkPolicy, since it has none.
@@ -84,7 +84,7 @@ func lacksCilium(view fsm.View) bool {
 
 // untriedBackend returns a denied backend that has never answered, if a change has sent a working connection there; else nil.
 func (d *diagnoser) untriedBackend() *verdict.Answer {
-	in := d.q.inquiry
+	in := d.in
 	if in.question.Answer.Service == nil || in.report.Worked.Count == 0 {
 		return nil
 	}
@@ -107,7 +107,7 @@ func (d *diagnoser) effectOf(whole fsm.View, change func(*trial.State) error) *E
 	if err != nil {
 		return nil
 	}
-	asked := []*verdict.Answer{d.q.inquiry.question.Answer}
+	asked := []*verdict.Answer{d.in.question.Answer}
 	if repaired, err := d.ask(after)(d.q); err == nil {
 		asked = append(asked, repaired)
 	}
@@ -124,10 +124,10 @@ func (d *diagnoser) narrowest(whole fsm.View, kind AllowKind) *Allow {
 	q := d.q
 	if q.workloads.HasWorkload() {
 		d.addPods()
-		q = q.between(q.workloads)
+		q = q.Between(q.workloads)
 	}
-	questions := []Question{q}
-	if lookup, needed := q.lookup(); needed {
+	questions := []Query{q}
+	if lookup, needed := d.in.lookup(q); needed {
 		questions = append(questions, lookup)
 	}
 	rules := &AllowRules{View: whole, Kind: kind}
@@ -140,7 +140,7 @@ func (d *diagnoser) narrowest(whole fsm.View, kind AllowKind) *Allow {
 		if rules.Len() == had {
 			return nil
 		}
-		manifest, err := rules.Manifest(d.q.inquiry.question.Answer)
+		manifest, err := rules.Manifest(d.in.question.Answer)
 		d.err = cmp.Or(d.err, err)
 		if err != nil {
 			return nil
@@ -151,7 +151,7 @@ func (d *diagnoser) narrowest(whole fsm.View, kind AllowKind) *Allow {
 		}
 		apply := func(state *trial.State) error { return state.SetPolicies(policies) }
 		state = trial.New(d.now)
-		fails := func(q Question) bool { return !d.works(state, q, d.keep) }
+		fails := func(q Query) bool { return !d.works(state, q, d.keep) }
 		if apply(state) == nil && !slices.ContainsFunc(questions, fails) {
 			return &Allow{Manifest: manifest, Command: d.applyCommand(manifest), Effect: d.effectOf(whole, apply), Kind: string(kind)}
 		}
@@ -160,7 +160,7 @@ func (d *diagnoser) narrowest(whole fsm.View, kind AllowKind) *Allow {
 }
 
 // addRules adds a rule for what denies a question now.
-func (d *diagnoser) addRules(rules *AllowRules, q Question, ask asker) {
+func (d *diagnoser) addRules(rules *AllowRules, q Query, ask asker) {
 	a, err := ask(q) // no rule is offered without an answer
 	if err != nil {
 		return
@@ -181,10 +181,10 @@ func (d *diagnoser) addRules(rules *AllowRules, q Question, ask asker) {
 }
 
 // addDNSRules lets the client of an answer look up its name at the cluster's DNS service. A long response needs TCP.
-func addDNSRules(rules *AllowRules, q Question, a *verdict.Answer, ask asker) {
+func addDNSRules(rules *AllowRules, q Query, a *verdict.Answer, ask asker) {
 	for _, protocol := range []uint8{policy.ProtoUDP, policy.ProtoTCP} {
-		lookup := Question{Port: Port{Protocol: protocol, Number: dnsPort}, DNSName: a.Name.Asked}
-		query, err := ask(lookup.Between(q.from, peerref.OfService(dnsServiceOf(a)))) // no rule is offered without an answer
+		lookup := Query{Port: Port{Protocol: protocol, Number: dnsPort}, DNSName: a.Name.Asked}
+		query, err := ask(lookup.Between(peerref.Pair{From: q.From, To: peerref.OfService(dnsServiceOf(a))})) // no rule is offered without an answer
 		if err != nil {
 			return
 		}

@@ -10,6 +10,7 @@ import (
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/policy"
 	"github.com/varve-net/varve/verdict"
+	"github.com/varve-net/varve/verdict/finding"
 )
 
 func TestARemedyRepairsAllReplicas(t *testing.T) {
@@ -57,7 +58,7 @@ func TestRemediesSayWhatElseTheyDo(t *testing.T) {
 	want := []string{"closes default/web -> default/api: 8080/tcp", "opens default/db -> default/api: 8080/tcp"}
 	e := d.Effect
 	exactlyOneEach := e.Opens == 1 && e.Closes == 1 && !e.AtLeast
-	if !exactlyOneEach || !slices.Equal(e.Examples, want) {
+	if !exactlyOneEach || !slices.Equal(effectProto(e).Examples, want) {
 		t.Errorf("the revert: %v %q", e, e.Examples)
 	}
 	if e := d.Allow.Effect; e.Opens+e.Closes != 0 {
@@ -121,7 +122,7 @@ func TestARevertOfAServiceSaysWhoGetsOtherPorts(t *testing.T) {
 	r.serve(serviceAt("10.96.0.60", 8081))
 	r.connect(client, api2, 8081, refused)
 	e := r.expect(clientToAPI, Refused, true).Behind.Effect
-	if e.OtherServers == 0 || e.Opens+e.Closes != 0 || strings.Contains(fmt.Sprint(e.Examples), "default/client") {
+	if e.OtherServers == 0 || e.Opens+e.Closes != 0 || strings.Contains(fmt.Sprint(effectProto(e).Examples), "default/client") {
 		t.Errorf("got %+v", e)
 	}
 }
@@ -133,7 +134,7 @@ func TestANewDNSRuleOpensTheNamesOfOtherRules(t *testing.T) {
 	r.apply(strings.ReplaceAll(apiIngress("egress: [{toEntities: [cluster]}, "+
 		"{toFQDNs: [{matchName: a.example.com}, {matchName: b.example.com}]}]"), "api}", "client}"))
 	allow := r.expect(client+" a.example.com 443", None, false).Diagnosis.Allow
-	if allow == nil || allow.Effect.Opens != 2 || !strings.Contains(allow.Effect.Examples[1], "b.example.com") {
+	if allow == nil || allow.Effect.Opens != 2 || !strings.Contains(finding.Text(allow.Effect.Examples[1]), "b.example.com") {
 		t.Errorf("got %+v", allow)
 	}
 }
@@ -160,7 +161,7 @@ func TestNoRuleIsOfferedForAPortThatNeverAnswered(t *testing.T) {
 	r.connect(client, api2, 8081, dropped)
 	d := r.expect(clientToAPI, Dropped, false).Diagnosis
 	wantCauses(t, d, moved)
-	if d.Allow != nil || !strings.Contains(d.Text, "has never answered on port 8081") {
+	if d.Allow != nil || !strings.Contains(finding.Text(d.Findings...), "has never answered on port 8081") {
 		t.Errorf("got %+v", d)
 	}
 	if d := r.expect(client+" "+api2+" 8081", Dropped, false).Diagnosis; d.Allow == nil {
@@ -179,7 +180,7 @@ func TestARemedyHasTheNodesOfAllReplicas(t *testing.T) {
 	r.apply(apiIngress("ingress: [{}]"))
 	setAuditMode(false)
 	d := r.expect(client+" "+api2+" 8080", Answered, false).Diagnosis
-	resetsBothNodes := strings.Count(d.Text, "--policy-audit-mode=true") == 2 && !strings.Contains(d.Text, "stays denied")
+	resetsBothNodes := strings.Count(finding.Text(d.Findings...), "--policy-audit-mode=true") == 2 && !strings.Contains(finding.Text(d.Findings...), "stays denied")
 	if len(d.Causes) != 1 || len(d.AlsoUndone) != 1 || !resetsBothNodes {
 		t.Errorf("got %+v", d)
 	}

@@ -346,7 +346,7 @@ func whyNoBackend(a *verdict.Answer) string {
 	if a == nil || a.Service == nil {
 		return "no service has this address and port"
 	}
-	text := finding.Text(&finding.Finding{Kind: finding.Result, Reason: string(a.Result)})
+	text := finding.Text(finding.Result{Result: string(a.Result)})
 	return strings.ToLower(strings.TrimSuffix(text, "."))
 }
 

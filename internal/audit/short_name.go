@@ -10,7 +10,7 @@ import (
 // doubtShortName adds a caveat if a flip says only that a short name, such as db.shop, has become that of a service.
 // Without the service, the name counts as one outside the cluster, although it may lead nowhere.
 func (a *Auditor) doubtShortName(ctx context.Context, w *Why) error {
-	q, answer, flip := w.Question, w.Answer, w.Flip
+	q, answer, flip := w.Query, w.Answer, w.Flip
 	becameDenied := flip != nil && flip.Before == Allowed && flip.After == Denied
 	if !becameDenied || answer.Service == nil || answer.Name == nil {
 		return nil
@@ -21,10 +21,9 @@ func (a *Auditor) doubtShortName(ctx context.Context, w *Why) error {
 	if !wasOutside || before.Name.Asked == answer.Name.Asked || len(before.Name.Known) > 0 {
 		return ctx.Err() // the search has read this revision already
 	}
-	w.assumeFirst(&finding.Finding{
-		Kind:      finding.ShortName,
-		Revisions: numbers(flip.Revision),
-		Name:      strings.TrimSuffix(answer.Name.Asked, "."),
+	w.assumeFirst(finding.ShortName{
+		Revision: flip.Revision,
+		Name:     strings.TrimSuffix(answer.Name.Asked, "."),
 	})
 	return nil
 }

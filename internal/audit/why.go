@@ -8,7 +8,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/varve-net/varve/api/findingpb"
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/kit/past"
@@ -21,7 +20,7 @@ import (
 
 // Why is the answer to a question at one revision, with the reasons.
 type Why struct {
-	Question
+	Query
 	Revision log.Revision
 	TimeNS   int64 // of the revision
 	AskedNS  int64 // the time of the question
@@ -43,37 +42,27 @@ type Why struct {
 	// Notes are the notes that users wrote in the hour before the last change or, if there
 	// was no change, before the time of the question.
 	Notes []Event
-	// Findings name the rules that decide, or the nearest miss. [Why.All] has the others too.
-	Findings []*findingpb.Finding
+	// Findings name the rules that decide, or the nearest miss.
+	Findings []finding.Finding
 }
 
-// All returns all that was found, without a rank.
-func (w *Why) All() []*findingpb.Finding {
-	all := slices.Concat(finding.Of(w.headline()), w.Answer.Conclusion, w.Findings, w.Answer.Assumptions)
+// explanation returns what was found beside the verdict.
+func (w *Why) explanation() []finding.Finding {
+	all := append(finding.Of(w.headline()), w.Findings...)
 	if w.Diagnosis != nil {
 		all = append(all, w.Diagnosis.Findings...)
 	}
 	return all
 }
 
-// assumeFirst adds to the beginning of the caveat.
-func (w *Why) assumeFirst(more ...*finding.Finding) {
+// assumeFirst adds to the beginning of the assumptions.
+func (w *Why) assumeFirst(more ...finding.Finding) {
 	w.Answer.Assumptions = slices.Concat(more, w.Answer.Assumptions)
-	w.Answer.Caveat = finding.Text(w.Answer.Assumptions...)
 }
 
-// assume adds to its end.
-func (w *Why) assume(more ...*finding.Finding) {
+// assume adds to their end.
+func (w *Why) assume(more ...finding.Finding) {
 	w.Answer.Assumptions = slices.Concat(w.Answer.Assumptions, more)
-	w.Answer.Caveat = finding.Text(w.Answer.Assumptions...)
-}
-
-// numbers returns revisions as a finding has them.
-func numbers(revisions ...log.Revision) (all []uint64) {
-	for _, r := range revisions {
-		all = append(all, uint64(r))
-	}
-	return all
 }
 
 // AbsentError says that a party did not exist at the revision of the question.
@@ -97,17 +86,18 @@ func (e *AbsentError) Unwrap() error { return e.Err }
 
 // Why answers a question at a revision. The error is an *AbsentError if a party or its port
 // did not exist then.
-func (a *Auditor) Why(ctx context.Context, q Question, at log.Revision) (*Why, error) {
-	q, err := q.parse()
-	if err != nil {
-		return nil, err
-	}
+func (a *Auditor) Why(ctx context.Context, q Query, at log.Revision) (*Why, error) {
+	return a.why(ctx, q, at, nil)
+}
+
+// why gathers the facts of an answer. With an inquiry, it reads the flows too.
+func (a *Auditor) why(ctx context.Context, q Query, at log.Revision, in *inquiry) (*Why, error) {
 	view, err := a.Past.View(ctx, at)
 	if err != nil {
 		return nil, err
 	}
-	if q.pair().HasWorkload() {
-		why, err := a.whyOfPods(ctx, q, view)
+	if q.HasWorkload() {
+		why, err := a.whyOfPods(ctx, q, view, in)
 		if !errors.Is(err, past.ErrAbsent) { // else the search finds out when it last had pods
 			return why, err
 		}
@@ -115,7 +105,7 @@ func (a *Auditor) Why(ctx context.Context, q Question, at log.Revision) (*Why, e
 	chain, answer, err := a.trace(ctx, q, at)
 	search := searcher{a, q}
 	if err == nil && answer.Allowed() && q.workloads.HasWorkload() { // it works since the last of all pods does
-		search.q = q.between(q.workloads)
+		search.q = q.Between(q.workloads)
 	}
 	flip, searchErr := search.last(ctx, at)
 	if searchErr != nil {
@@ -131,29 +121,29 @@ func (a *Auditor) Why(ctx context.Context, q Question, at log.Revision) (*Why, e
 		return nil, err
 	} else if known != nil {
 		q.supposed = &known
-		return a.Why(ctx, q, at)
+		return a.why(ctx, q, at, in)
 	}
-	out := &Why{Question: q, Revision: at, TimeNS: view.TimeNS(), AskedNS: q.time(view), Outcome: outcomeOf(answer), Answer: answer, Flip: flip, HeldFrom: a.Past.Oldest()}
+	out := &Why{Query: q, Revision: at, TimeNS: view.TimeNS(), AskedNS: q.time(view), Outcome: outcomeOf(answer), Answer: answer, Flip: flip, HeldFrom: a.Past.Oldest()}
 	if q.supposed != nil {
-		out.assume(&finding.Finding{Kind: finding.LastAddresses})
+		out.assume(finding.LastAddresses)
 	}
 	if err := a.doubtShortName(ctx, out); err != nil {
 		return nil, err
 	}
 	chain.follow(answer)
-	if q.inquiry != nil {
-		if err := q.inquiry.gather(ctx, a, out, view); err != nil {
+	if in != nil {
+		if err := in.gather(ctx, a, out, view); err != nil {
 			return nil, err
 		}
 	}
 	if out.Outcome == Denied {
-		if out.Diagnosis, err = a.diagnose(ctx, q, view, flip); err != nil {
+		if out.Diagnosis, err = a.diagnose(ctx, q, view, flip, in); err != nil {
 			return nil, err
 		}
 		if out.addCauses(chain.causes); flip != nil {
 			flip.blame(out.Diagnosis)
 		}
-		if err := a.blameFact(ctx, out, view); err != nil {
+		if err := a.blameFact(ctx, out, view, in); err != nil {
 			return nil, err
 		}
 	}
@@ -165,7 +155,7 @@ func (a *Auditor) Why(ctx context.Context, q Question, at log.Revision) (*Why, e
 			return nil, err
 		}
 		out.FlipEvent.Roles, out.HeldFrom = []string{fmt.Sprintf("changes it from %s to %s", flip.Before, flip.After)}, flip.Revision
-		if err := a.addFlipLines(ctx, out, view); err != nil {
+		if err := a.addFlipLines(ctx, out, view, in); err != nil {
 			return nil, err
 		}
 		if flip.Blamed != 0 {
@@ -190,19 +180,19 @@ func (a *Auditor) Why(ctx context.Context, q Question, at log.Revision) (*Why, e
 }
 
 // blameFact finds what has ended a connection that worked for earlier pods, if nobody can undo that.
-func (a *Auditor) blameFact(ctx context.Context, w *Why, view fsm.View) error {
-	worked := w.workedAt()
+func (a *Auditor) blameFact(ctx context.Context, w *Why, view fsm.View, in *inquiry) error {
+	worked := in.workedAt()
 	if worked == 0 || worked < a.Past.Oldest() || w.Flip == nil || w.Flip.Before != Absent || len(w.Diagnosis.Causes) > 0 || !w.Answer.Refused() {
 		return nil
 	}
 	var cause log.Revision
-	err := searcher{a, w.between(w.ofWorkloads(view))}.search(ctx, worked, w.Revision, 0, func(f Flip) error {
+	err := searcher{a, w.Between(w.ofWorkloads(view))}.search(ctx, worked, w.Revision, 0, func(f Flip) error {
 		if f.Before == Allowed && f.After == Denied {
 			cause = f.Revision
 		}
 		return nil
 	})
-	if added := newBackends(view, w.Answer, worked, w.inquiry.report); cause == 0 && len(added) > 0 {
+	if added := newBackends(view, w.Answer, worked, in.report); cause == 0 && len(added) > 0 {
 		cause = slices.Min(added)
 	}
 	if cause != 0 && cause != w.Flip.Revision {
@@ -218,9 +208,8 @@ func (w *Why) addCauses(c causes) {
 	}
 	first := w.Diagnosis.Causes[0].Revision
 	for _, e := range w.Diagnosis.Causes[1:] {
-		w.assume(&finding.Finding{
-			Kind:      finding.NotEnough,
-			Revisions: numbers(first, e.Revision),
+		w.assume(finding.NotEnough{
+			Revisions: []log.Revision{first, e.Revision},
 			Author:    author.Text(e.Actor),
 			Detail:    e.Text,
 		})

@@ -16,7 +16,7 @@ import (
 )
 
 // headline names the connection as it was asked for. The server adds its outcome and time.
-func (w *Why) headline() *finding.Finding {
+func (w *Why) headline() finding.Outcome {
 	a := w.Answer
 	name := func(asked peerref.Name, found verdict.Party) string {
 		switch {
@@ -29,9 +29,9 @@ func (w *Why) headline() *finding.Finding {
 		}
 		return found.String()
 	}
-	f := &finding.Finding{Kind: finding.AtState, Reason: w.Outcome.String(), Revisions: numbers(w.Revision)}
-	f.Client = name(cmp.Or(w.workloads.From, w.from), a.From)
-	f.Server = name(cmp.Or(w.workloads.To, w.to), a.To)
+	f := finding.Outcome{Kind: finding.AtState, Word: w.Outcome.String(), Revision: w.Revision}
+	f.Client = name(cmp.Or(w.workloads.From, w.From), a.From)
+	f.Server = name(cmp.Or(w.workloads.To, w.To), a.To)
 	port := Port{Protocol: a.Protocol, Number: a.Port}
 	switch {
 	case a.Service != nil:
@@ -40,12 +40,12 @@ func (w *Why) headline() *finding.Finding {
 		port.Number = a.HostPort.Port()
 	}
 	f.Port = port.String()
-	if w.to.IsService() && w.to.Name == "" {
-		f.Service, f.Server = w.to.Service.String(), ""
+	if w.To.IsService() && w.To.Name == "" {
+		f.Service, f.Server = w.To.Service.String(), ""
 	}
-	f.Detail = cmp.Or(w.ServerName, w.DNSName)
+	f.Request = cmp.Or(w.ServerName, w.DNSName)
 	if w.Request != nil {
-		f.Detail = w.Request.Method + " " + w.Request.Path
+		f.Request = w.Request.Method + " " + w.Request.Path
 	}
 	return f
 }
@@ -57,28 +57,27 @@ func (a *Auditor) addRules(ctx context.Context, w *Why, view fsm.View) (err erro
 	case answer.Result == verdict.ResultAllowed:
 		w.Findings = append(w.Findings, allowingRules(answer)...)
 		return nil
-	case finding.First(answer.Conclusion, finding.NoDNSService) != nil:
-		query := Question{Port: Port{Protocol: policy.ProtoUDP, Number: dnsPort}, TimeNS: w.AskedNS}
-		answer, err = a.Answer(ctx, query.Between(w.from, peerref.OfService(dnsServiceOf(answer))), w.Revision)
+	case finding.Has(answer.Conclusion, finding.NoDNSService):
+		query := Query{Port: Port{Protocol: policy.ProtoUDP, Number: dnsPort}, TimeNS: w.AskedNS}
+		answer, err = a.Answer(ctx, query.Between(peerref.Pair{From: w.From, To: peerref.OfService(dnsServiceOf(answer))}), w.Revision)
 		if err != nil {
 			return ignoreAbsent(err)
 		}
 	}
-	if finding.First(answer.Conclusion, finding.SelectsNothing, finding.NoBackend) != nil {
+	if finding.Has(answer.Conclusion, finding.SelectsNothing, finding.NoBackend) {
 		w.Findings = append(w.Findings, nearestBackend(view, answer.Service.Ref)...)
-	} else if finding.First(answer.Conclusion, finding.Denied) != nil {
+	} else if finding.Has(answer.Conclusion, finding.Denied) {
 		w.Findings = append(w.Findings, misses(view, answer, cmp.Or(w.Diagnosis, new(Diagnosis)).matched)...)
 	}
 	return nil
 }
 
-func allowingRules(a *verdict.Answer) (all []*finding.Finding) {
+func allowingRules(a *verdict.Answer) (all []finding.Finding) {
 	for d, side := range [...]*verdict.Side{policy.Egress: &a.Egress, policy.Ingress: &a.Ingress} {
 		if side.Reason == verdict.ByRule && len(side.Rules) > 0 {
-			all = append(all, &finding.Finding{
-				Kind:      finding.AllowedBy,
+			all = append(all, finding.AllowedBy{
 				Direction: policy.Direction(d).String(),
-				Allowing:  finding.Strings(side.Rules[0]),
+				Rule:      side.Rules[0].String(),
 			})
 		}
 	}
@@ -86,15 +85,13 @@ func allowingRules(a *verdict.Answer) (all []*finding.Finding) {
 }
 
 // misses has the nearest miss of each direction that denies. The verdict names only the first of these.
-func misses(view fsm.View, a *verdict.Answer, matched []verdict.Rule) (all []*finding.Finding) {
+func misses(view fsm.View, a *verdict.Answer, matched []verdict.Rule) (all []finding.Finding) {
 	egress, _ := a.NearestMiss(view, policy.Egress, matched...)
 	if !a.Egress.Allowed {
 		all = egress.Findings
 	}
 	if !a.Egress.Allowed && !a.Ingress.Allowed {
-		second := &finding.Finding{Kind: finding.AlsoDenied, Direction: policy.Ingress.String(), Subject: a.To.String()}
-		second.Because = finding.Of(a.Ingress.Denial())
-		all = append(all, second)
+		all = append(all, a.Ingress.Denial(finding.AlsoDenied, policy.Ingress, a.To))
 	}
 	if !a.Ingress.Allowed {
 		ingress, _ := a.NearestMiss(view, policy.Ingress, matched...)
@@ -104,12 +101,12 @@ func misses(view fsm.View, a *verdict.Answer, matched []verdict.Rule) (all []*fi
 }
 
 // nearestBackend names the pod that a service would select but for one label.
-func nearestBackend(view fsm.View, ref fsm.ServiceRef) []*finding.Finding {
+func nearestBackend(view fsm.View, ref fsm.ServiceRef) []finding.Finding {
 	x, ok := view.Service(ref)
 	if !ok {
 		return nil
 	}
-	var best *finding.Finding
+	var best *finding.SelectorWants
 	lowest := 0
 	for e := range view.EndpointsIn(ref.Namespace) {
 		keys := slices.DeleteFunc(slices.Sorted(maps.Keys(x.Set.Selector)), func(key string) bool { return e.Labels[key] == x.Set.Selector[key] })
@@ -128,17 +125,17 @@ func nearestBackend(view fsm.View, ref fsm.ServiceRef) []*finding.Finding {
 		if len(keys) > 1 || distance > typo || noNearer {
 			continue
 		}
-		best = &finding.Finding{Kind: finding.SelectorWants, Service: ref.String(), Subject: e.Ref.String()}
-		best.Wanted = []string{key + "=" + wanted}
+		best = &finding.SelectorWants{Service: ref.String(), Subject: e.Ref.String()}
+		best.Wanted = key + "=" + wanted
 		if found != "" {
-			best.Found = []string{found + "=" + e.Labels[found]}
+			best.Found = found + "=" + e.Labels[found]
 		}
 		lowest = distance
 	}
 	if best == nil {
 		return nil
 	}
-	return finding.Of(best)
+	return finding.Of(*best)
 }
 
 // keyInPlaceOf returns a key if the labels have it, or else another one with the wanted value, or "".

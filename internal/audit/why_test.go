@@ -11,6 +11,7 @@ import (
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/internal/flows"
 	"github.com/varve-net/varve/internal/kit/past"
+	"github.com/varve-net/varve/internal/kit/peerref"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/policy"
@@ -59,7 +60,11 @@ func why(t *testing.T, m *memory, from, to, port string, at log.Revision) (*Why,
 	if err != nil {
 		t.Fatal(err)
 	}
-	return (&Auditor{Past: m}).Why(t.Context(), Question{From: from, To: to, Port: p}, at)
+	ends, err := peerref.ParsePair(from, to)
+	if err != nil {
+		return nil, fmt.Errorf("%w: %w", past.ErrQuery, err)
+	}
+	return (&Auditor{Past: m}).Why(t.Context(), Query{Pair: ends, Port: p}, at)
 }
 
 // text renders an answer in a few lines.
@@ -244,9 +249,9 @@ spec:
 	closed := m.apply(rules("{method: GET, path: /public}"))
 	m.must(m.relabel("shop", "web", map[string]string{"app": "web", "x": "y"}))
 	a := &Auditor{Past: m}
-	get := func(path string) Question {
+	get := func(path string) Query {
 		none := func(string) []string { return nil }
-		return Question{From: "shop/web", To: "shop/api", Port: Port{Protocol: 6, Number: 80}, Request: &policy.HTTPRequest{Method: "GET", Path: path, Header: none}}
+		return Query{From: named("shop/web"), To: named("shop/api"), Port: Port{Protocol: 6, Number: 80}, Request: &policy.HTTPRequest{Method: "GET", Path: path, Header: none}}
 	}
 	w, err := a.Why(t.Context(), get("/secret"), m.Newest())
 	if err != nil || w.Outcome != Denied || w.Flip == nil || w.Flip.Revision != closed || w.Answer.Ingress.Reason != verdict.ByRequest {

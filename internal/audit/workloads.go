@@ -13,31 +13,27 @@ import (
 
 // A party may be a workload. A search for flips follows it through its rollouts. Causes are found for one pair of its pods.
 
-func (q Question) pair() peerref.Pair { return peerref.Pair{From: q.from, To: q.to} }
-
-func (q Question) between(p peerref.Pair) Question { return q.Between(p.From, p.To) }
-
 // choosePods returns the pods that stand for the workloads of a question in a View. The error is ErrAbsent if there are none.
-func (a *Auditor) choosePods(ctx context.Context, q Question, view fsm.View) (peerref.Choice, error) {
-	if !q.pair().HasWorkload() {
-		return peerref.Choice{Pair: q.pair()}, nil
+func (a *Auditor) choosePods(ctx context.Context, q Query, view fsm.View) (peerref.Choice, error) {
+	if !q.HasWorkload() {
+		return peerref.Choice{Pair: q.Pair}, nil
 	}
 	verdicts := verdict.NewCache()
 	verdicts.Follow(view)
-	choice, err := peerref.Worst(view, q.pair(), func(p peerref.Pair) (*verdict.Answer, error) {
-		return a.reach(ctx, view, q.between(p), q.time(view), verdicts.Reach)
+	choice, err := peerref.Worst(view, q.Pair, func(p peerref.Pair) (*verdict.Answer, error) {
+		return a.reach(ctx, view, q.Between(p), q.time(view), verdicts.Reach)
 	})
 	return choice, markAbsent(err)
 }
 
 // whyOfPods answers a question about workloads for the chosen pods.
-func (a *Auditor) whyOfPods(ctx context.Context, q Question, view fsm.View) (*Why, error) {
+func (a *Auditor) whyOfPods(ctx context.Context, q Query, view fsm.View, in *inquiry) (*Why, error) {
 	choice, err := a.choosePods(ctx, q, view)
 	if err != nil {
 		return nil, err
 	}
-	q.workloads = q.pair()
-	why, err := a.Why(ctx, q.between(choice.Pair), view.Revision())
+	q.workloads = q.Pair
+	why, err := a.why(ctx, q.Between(choice.Pair), view.Revision(), in)
 	if err != nil {
 		return nil, err
 	}
@@ -46,11 +42,11 @@ func (a *Auditor) whyOfPods(ctx context.Context, q Question, view fsm.View) (*Wh
 }
 
 // clients returns the endpoints that the source of a question means in a View.
-func (q Question) clients(view fsm.View) []*fsm.Endpoint {
-	if q.from.Kind == peerref.Workload {
-		return q.from.Pods(view)
+func (q Query) clients(view fsm.View) []*fsm.Endpoint {
+	if q.From.Kind == peerref.Workload {
+		return q.From.Pods(view)
 	}
-	from, err := q.from.Find(view)
+	from, err := q.From.Find(view)
 	if err != nil || from.Endpoint == nil {
 		return nil
 	}
@@ -81,7 +77,7 @@ func asWorkload(pod string) peerref.Name {
 }
 
 // ofWorkloads returns the ends of a question, with a workload in the place of each pod.
-func (q Question) ofWorkloads(view fsm.View) peerref.Pair {
+func (q Query) ofWorkloads(view fsm.View) peerref.Pair {
 	widen := func(n peerref.Name) peerref.Name {
 		if _, exists := view.Endpoint(n.Ref); exists && n.Kind == peerref.Pod {
 			return asWorkload(n.Ref.String())
@@ -91,7 +87,7 @@ func (q Question) ofWorkloads(view fsm.View) peerref.Pair {
 	if q.workloads.HasWorkload() {
 		return q.workloads
 	}
-	return peerref.Pair{From: widen(q.from), To: widen(q.to)}
+	return peerref.Pair{From: widen(q.From), To: widen(q.To)}
 }
 
 // addPods adds all pods of the question's workloads to the state in which changes are undone.

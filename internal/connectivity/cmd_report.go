@@ -8,15 +8,15 @@ import (
 	"strings"
 	"time"
 
-	"github.com/varve-net/varve/internal/kit/cli/conclude"
 	"github.com/varve-net/varve/internal/kit/cli/exit"
 	"github.com/varve-net/varve/internal/kit/cli/human"
 	"github.com/varve-net/varve/internal/kit/cli/output"
+	"github.com/varve-net/varve/internal/kit/cli/report"
 	"github.com/varve-net/varve/verdict/finding"
 )
 
-// report prints each check as it ends, or one document at the end.
-type report struct {
+// printer prints each check as it ends, or one document at the end.
+type printer struct {
 	Namespace string            `json:"namespace"`
 	Nodes     []string          `json:"nodes"`
 	Checks    []Result          `json:"checks"`
@@ -25,25 +25,25 @@ type report struct {
 	out    *output.Printer
 	began  time.Time
 	counts map[State]int
-	answer conclude.Answer
+	answer finding.Report
 }
 
-func newReport(out *output.Printer) *report {
-	return &report{out: out, began: out.Now(), counts: map[State]int{}}
+func newReport(out *output.Printer) *printer {
+	return &printer{out: out, began: out.Now(), counts: map[State]int{}}
 }
 
-func (r *report) printf(format string, args ...any) {
+func (r *printer) printf(format string, args ...any) {
 	if r.out.Format == output.Table {
 		fmt.Fprintf(r.out.Stdout, format, args...)
 	}
 }
 
-func (r *report) begin(namespace string, nodes []string) {
+func (r *printer) begin(namespace string, nodes []string) {
 	r.Namespace, r.Nodes = namespace, nodes
 	r.printf("Testing %s, in the namespace %s\n", strings.Join(nodes, " and "), namespace)
 }
 
-func (r *report) add(result Result) {
+func (r *printer) add(result Result) {
 	r.Checks = append(r.Checks, result)
 	r.counts[result.State]++
 	word, colour := string(result.State), r.out.Colors.Dim
@@ -52,11 +52,10 @@ func (r *report) add(result Result) {
 		colour = r.out.Colors.Good
 	case Failed:
 		word, colour = "FAILED", r.out.Colors.Bad
-		r.answer.Final = true
+		r.answer.Broken = true
 	case Skipped:
 		colour = r.out.Colors.Warn
-		doubt := &finding.Finding{Kind: finding.NotTested, Name: result.Name, Detail: result.Message}
-		r.answer.Gaps = append(r.answer.Gaps, finding.Doubts(doubt)...)
+		r.answer.Add(finding.Gap{Kind: finding.NotTested, Name: result.Name, Detail: result.Message})
 	case NotApplicable:
 	}
 	r.printf("%s %-36s %s\n", colour.Sprintf("%-7s", word), result.Name, human.Printable(result.Message))
@@ -66,7 +65,7 @@ func (r *report) add(result Result) {
 }
 
 // end prints the sum, and returns the error with the exit code. err is that of the test.
-func (r *report) end(ctx context.Context, err error) error {
+func (r *printer) end(ctx context.Context, err error) error {
 	switch {
 	case err != nil && ctx.Err() != nil: // as an exit.Error, so that it still says what is left in the cluster
 		return &exit.Error{Code: exit.Failure, Err: fmt.Errorf("interrupted: %w", err)}
@@ -87,11 +86,11 @@ func (r *report) end(ctx context.Context, err error) error {
 	if r.out.Format != output.Table {
 		err = r.printDocument()
 	}
-	return errors.Join(err, r.answer.Exit())
+	return errors.Join(err, report.Exit(r.answer))
 }
 
-func (r *report) printDocument() (err error) {
-	r.Gaps, err = r.answer.JSON()
+func (r *printer) printDocument() (err error) {
+	r.Gaps, err = report.GapsJSON(r.answer)
 	if err != nil {
 		return err
 	}

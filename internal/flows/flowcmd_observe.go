@@ -16,12 +16,12 @@ import (
 	"github.com/varve-net/varve/internal/kit/cli/calls"
 	"github.com/varve-net/varve/internal/kit/cli/cmdline"
 	"github.com/varve-net/varve/internal/kit/cli/complete"
-	"github.com/varve-net/varve/internal/kit/cli/conclude"
 	"github.com/varve-net/varve/internal/kit/cli/connection"
 	"github.com/varve-net/varve/internal/kit/cli/human"
 	"github.com/varve-net/varve/internal/kit/cli/namespaced"
 	"github.com/varve-net/varve/internal/kit/cli/output"
 	"github.com/varve-net/varve/internal/kit/cli/render"
+	"github.com/varve-net/varve/internal/kit/cli/report"
 )
 
 // The code in flowcmd*.go has the commands that show traffic: monitor and observe.
@@ -81,12 +81,12 @@ end of the record.`,
 				return calls.StreamEnd(cmd.Context(), err)
 			}
 			if !req.AllNodes {
-				return conclude.ReceiveOwn(cmd.Context(), out, stream, req.Follow, func(r *varvev1.ObserveResponse) error {
+				return report.ReceiveOwn(cmd.Context(), out, stream, req.Follow, func(r *varvev1.ObserveResponse) error {
 					return printFlow(out, r, nil)
 				})
 			}
-			var nodes conclude.NodeColumn
-			return conclude.ReceiveAll(cmd.Context(), out, stream, req.Follow, func(r *varvev1.ObserveResponse) error {
+			var nodes report.NodeColumn
+			return report.ReceiveAll(cmd.Context(), out, stream, req.Follow, func(r *varvev1.ObserveResponse) error {
 				return printFlow(out, r, &nodes)
 			})
 		}),
@@ -98,7 +98,7 @@ end of the record.`,
 	flags.Var(cmdline.UntilFlag(out, &req.Until), "until", "only flows seen until this `time`")
 	flags.Uint64Var(&req.Last, "last", 0, "only this many of the newest flows")
 	flags.BoolVarP(&req.Follow, "follow", "f", false, "after the recorded flows, show each new one")
-	conclude.AddAllNodes(cmd, &req.AllNodes, "flows")
+	report.AddAllNodes(cmd, &req.AllNodes, "flows")
 	flags.StringSliceVar(&f.Verdicts, "verdict", nil, "only flows with this verdict: FORWARDED, DROPPED or AUDIT")
 	flags.StringSliceVar(&f.DropReasons, "drop-reason", nil, `reason of the drop, such as "policy denied"`)
 	flags.StringSliceVar(&f.FromPods, "from-pod", nil, "source pod or workload: [NAMESPACE/]NAME, or NAMESPACE/ for all pods in it")
@@ -139,7 +139,7 @@ func toUint32s(in []uint) []uint32 {
 	return out
 }
 
-func printFlow(out *output.Printer, r *varvev1.ObserveResponse, nodes *conclude.NodeColumn) error {
+func printFlow(out *output.Printer, r *varvev1.ObserveResponse, nodes *report.NodeColumn) error {
 	if out.Format != output.Table {
 		return out.PrintItem(r)
 	}

@@ -18,8 +18,9 @@ import (
 	"github.com/varve-net/varve/fsm/recorded"
 	"github.com/varve-net/varve/internal/kit/api/apierr"
 	"github.com/varve-net/varve/internal/kit/api/fanout"
-	"github.com/varve-net/varve/internal/kit/unseen"
+	"github.com/varve-net/varve/internal/kit/coverage"
 	"github.com/varve-net/varve/internal/x/fanin"
+	"github.com/varve-net/varve/verdict/finding"
 )
 
 // NameNode tells the client which node answers, and how many the cluster has.
@@ -112,7 +113,7 @@ func (c *GatherStream[T]) Run(ctx context.Context, s *GatherNodes) error {
 			if err := s.markGone(ctx, covered, askedNS, s.Former(ctx, c.Period)); err != nil {
 				return err
 			}
-			covered.Doubts = unseen.OfCoverage(covered)
+			covered.Doubts = finding.Encode(coverage.Gaps(covered)...)
 		}
 		return c.SendCoverage(covered)
 	}

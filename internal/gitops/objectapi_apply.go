@@ -20,8 +20,8 @@ import (
 	"github.com/varve-net/varve/internal/kit/api/changes"
 	"github.com/varve-net/varve/internal/kit/api/fanout"
 	"github.com/varve-net/varve/internal/kit/api/states"
+	"github.com/varve-net/varve/internal/kit/coverage"
 	"github.com/varve-net/varve/internal/kit/fit"
-	"github.com/varve-net/varve/internal/kit/unseen"
 	"github.com/varve-net/varve/internal/restore"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
@@ -90,7 +90,7 @@ func (s *ObjectService) Plan(
 		}
 	}
 	o.response.Unmanaged = o.plan.Unmanaged()
-	o.response.Doubts = finding.Doubts(s.States.Stale())
+	o.response.Doubts = finding.Encode(s.States.Stale()...)
 	return connect.NewResponse(o.response), nil
 }
 
@@ -140,7 +140,7 @@ func (s *ObjectService) Apply(
 	}
 	if c.Wait {
 		resp.Nodes, resp.Behind = s.OtherNodes.AwaitInForce(ctx, revision)
-		resp.Doubts = unseen.OfApply(resp)
+		resp.Doubts = finding.Encode(coverage.Behind(resp.Behind)...)
 	} else {
 		resp.Behind = s.OtherNodes.Behind(ctx, revision)
 	}

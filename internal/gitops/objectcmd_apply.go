@@ -12,11 +12,12 @@ import (
 	"github.com/varve-net/varve/api"
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/kit/cli/conclude"
 	"github.com/varve-net/varve/internal/kit/cli/connection"
 	"github.com/varve-net/varve/internal/kit/cli/exit"
 	"github.com/varve-net/varve/internal/kit/cli/human"
 	"github.com/varve-net/varve/internal/kit/cli/output"
+	"github.com/varve-net/varve/internal/kit/cli/report"
+	"github.com/varve-net/varve/verdict/finding"
 )
 
 // The code in objectcmd*.go has the commands for objects of all kinds: `varve apply` and `varve get`.
@@ -76,8 +77,8 @@ does not confirm it.`,
 			if err != nil {
 				return err
 			}
-			answer := conclude.Answer{Gaps: resp.Msg.Doubts}
-			return answer.Print(out, resp.Msg, func() { printApplied(out, req, resp.Msg, o.dryRun) })
+			r := finding.DecodeReport(nil, resp.Msg.Doubts)
+			return report.Print(out, resp.Msg, r, func() { printApplied(out, req, resp.Msg, o.dryRun) })
 		}),
 	}
 	files.AddTo(cmd)

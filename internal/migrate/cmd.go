@@ -17,10 +17,10 @@ import (
 	"github.com/varve-net/varve/deploy/helm"
 	"github.com/varve-net/varve/internal/gitops"
 	"github.com/varve-net/varve/internal/kit/cli/cmdline"
-	"github.com/varve-net/varve/internal/kit/cli/conclude"
 	"github.com/varve-net/varve/internal/kit/cli/connection"
 	"github.com/varve-net/varve/internal/kit/cli/exit"
 	"github.com/varve-net/varve/internal/kit/cli/output"
+	"github.com/varve-net/varve/internal/kit/cli/report"
 	"github.com/varve-net/varve/internal/kubernetes"
 	"github.com/varve-net/varve/internal/x/input"
 	"github.com/varve-net/varve/verdict/finding"
@@ -82,20 +82,20 @@ With -o values, standard output has only the values, and the report goes to stan
 					return err
 				}
 			}
-			report, err := Check(in, helm.Files)
+			r, err := Check(in, helm.Files)
 			if err != nil {
 				return err
 			}
-			answer := conclude.Answer{Gaps: doubtsOf(report.Lines)}
+			answer := finding.Report{Gaps: gapsOf(r.Lines)}
 			if recorder {
-				doubts, err := compareVerdicts(cmd.Context(), conn, since, report)
+				gaps, err := compareVerdicts(cmd.Context(), conn, since, r)
 				if err != nil {
 					return err
 				}
-				answer.Gaps = append(answer.Gaps, doubts...)
+				answer.Gaps = append(answer.Gaps, gaps...)
 			}
-			answer.Final = !report.OK // what is not checked needs a decision too
-			return cmp.Or(printMigration(out, report, answer), answer.Exit())
+			answer.Broken = !r.OK // what is not checked needs a decision too
+			return cmp.Or(printMigration(out, r, answer), report.Exit(answer))
 		},
 	}
 	flags := cmd.Flags()
@@ -157,20 +157,19 @@ func readInstallation(cmd *cobra.Command, values, manifests []string) (in Instal
 	return in, nil
 }
 
-// doubtsOf returns a doubt for each line that is not checked.
-func doubtsOf(lines []Line) []*finding.Finding {
-	var all []*finding.Finding
+// gapsOf returns a gap for each line that is not checked.
+func gapsOf(lines []Line) (all []finding.Gap) {
 	for _, l := range lines {
 		if l.Verdict == Unknown {
-			all = append(all, &finding.Finding{Kind: finding.Unread, Name: strings.TrimSpace(l.Place() + " " + l.Subject), Detail: l.Note})
+			all = append(all, finding.Gap{Kind: finding.Unread, Name: strings.TrimSpace(l.Place() + " " + l.Subject), Detail: l.Note})
 		}
 	}
-	return finding.Doubts(all...)
+	return all
 }
 
-func printMigration(out *output.Printer, r *Report, answer conclude.Answer) error {
+func printMigration(out *output.Printer, r *Report, answer finding.Report) error {
 	if out.Format != output.Table && out.Format != formatValues {
-		doubts, err := answer.JSON()
+		doubts, err := report.GapsJSON(answer)
 		if err != nil {
 			return err
 		}
@@ -183,11 +182,11 @@ func printMigration(out *output.Printer, r *Report, answer conclude.Answer) erro
 		}
 		return out.PrintJSON(doc)
 	}
-	report := out.Stdout
+	w := out.Stdout
 	if out.Format == formatValues {
-		report = out.Stderr
+		w = out.Stderr
 	}
-	showMigration(out, report, r)
+	showMigration(out, w, r)
 	if r.Values == nil {
 		const none = "no settings of Cilium were found, so there are no values for varve's chart; give --values"
 		if out.Format == formatValues {
@@ -198,7 +197,7 @@ func printMigration(out *output.Printer, r *Report, answer conclude.Answer) erro
 	}
 	text, err := yaml.Marshal(r.Values) // as Helm reads it
 	if err == nil {
-		fmt.Fprintln(report)
+		fmt.Fprintln(w)
 		fmt.Fprintf(out.Stdout, "# Values for varve's chart. Add image.repository and image.tag.\n%s", text)
 	}
 	return err

@@ -17,8 +17,8 @@ import (
 	"github.com/varve-net/varve/verdict/finding"
 )
 
-// compareVerdicts adds to a report where the verdicts in a recorder's flows differ from varve's. It returns the doubts.
-func compareVerdicts(ctx context.Context, conn *connection.Connection, since string, r *Report) ([]*finding.Finding, error) {
+// compareVerdicts adds to a report where the verdicts in a recorder's flows differ from varve's. It returns the gaps.
+func compareVerdicts(ctx context.Context, conn *connection.Connection, since string, r *Report) ([]finding.Gap, error) {
 	c, err := conn.Dial(ctx)
 	if err != nil {
 		return nil, err
@@ -31,7 +31,7 @@ func compareVerdicts(ctx context.Context, conn *connection.Connection, since str
 	lines := verdictLines(resp.Msg)
 	r.Lines = append(r.Lines, lines...)
 	r.OK = r.OK && !slices.ContainsFunc(lines, func(l Line) bool { return l.Verdict != Carries })
-	return resp.Msg.Doubts, nil
+	return finding.DecodeGaps(resp.Msg.Doubts...), nil
 }
 
 func verdictLines(r *varvev1.AuditReplayResponse) (lines []Line) {
@@ -53,9 +53,10 @@ func verdictLines(r *varvev1.AuditReplayResponse) (lines []Line) {
 			add(Unknown, subject(g), "the recorder lacks the %s", strings.Join(g.Missing, ", the "))
 		}
 	}
-	for _, f := range r.Doubts {
+	gaps := finding.DecodeGaps(r.Doubts...)
+	for _, f := range gaps {
 		if f.Kind != finding.FlowsUndecided { // each has its line
-			add(Unknown, "", "%s", f.Text)
+			add(Unknown, "", "%s", finding.Text(f))
 		}
 	}
 	fromNS := r.FromUnixNs
@@ -64,7 +65,7 @@ func verdictLines(r *varvev1.AuditReplayResponse) (lines []Line) {
 	}
 	compared := r.Events - min(r.Events, r.Skipped)
 	switch same := compared - min(compared, r.DifferingEvents+r.UndecidedEvents); {
-	case r.Flows == 0 && finding.First(r.Doubts, finding.NothingRecorded) == nil:
+	case r.Flows == 0 && !finding.Has(gaps, finding.NothingRecorded):
 		add(Unknown, "", "no connection is recorded; start the recorder with --hubble or --hubble-file")
 	case same > 0:
 		add(Carries, "", "%d connections %s get the same verdict; HTTP requests and DNS queries are not compared",

@@ -16,8 +16,8 @@ import (
 	"github.com/varve-net/varve/internal/kit/api/fanout"
 	"github.com/varve-net/varve/internal/kit/api/membership"
 	"github.com/varve-net/varve/internal/kit/api/states"
+	"github.com/varve-net/varve/internal/kit/coverage"
 	"github.com/varve-net/varve/internal/kit/past"
-	"github.com/varve-net/varve/internal/kit/unseen"
 	"github.com/varve-net/varve/internal/replay"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/policy"
@@ -122,7 +122,7 @@ func (s *RuleService) unused(
 		}
 	}
 	out := &varvev1.UnusedRulesResponse{Rules: rules, Coverage: coverage, Revision: ask.Revision}
-	out.Warnings, out.Doubts = shortRecords(coverage), s.doubts(ctx, out, history, uses)
+	out.Warnings, out.Doubts = shortRecords(coverage), finding.Encode(s.gaps(ctx, out, history, uses)...)
 	for _, f := range out.Doubts {
 		out.Warnings = append(out.Warnings, f.Text)
 	}
@@ -203,33 +203,32 @@ func (s *RuleService) usesIn(ctx context.Context, history *UsageHistory, r *flow
 	return judge.Uses, nil
 }
 
-// doubts returns what may make a list wrong. uses is nil if no record was read. Scripts rely on the doubts of the coverage,
+// gaps returns what may make a list wrong. uses is nil if no record was read. Scripts rely on the gaps of the coverage,
 // also if no rule is idle.
-func (s *RuleService) doubts(
+func (s *RuleService) gaps(
 	ctx context.Context, out *varvev1.UnusedRulesResponse, history *UsageHistory, uses *varvev1.RuleUses,
-) []*finding.Finding {
+) []finding.Gap {
 	has := func(kind string) bool {
 		return slices.ContainsFunc(out.Rules, func(r *varvev1.UnusedRule) bool { return r.Kind == kind })
 	}
-	all := append(unseen.OfCoverage(out.Coverage), s.States.Stale())
+	all := append(coverage.Gaps(out.Coverage), s.States.Stale()...)
 	if has(Idle) {
-		all = append(all, s.Source.CoverageGap(&varvev1.FlowPeriod{FromUnixNs: out.Coverage.FromUnixNs}, out.Coverage))
+		all = append(all, s.Source.CoverageGap(&varvev1.FlowPeriod{FromUnixNs: out.Coverage.FromUnixNs}, out.Coverage)...)
 	}
 	if uses.GetUnjudged() > 0 && has(Idle) {
-		all = append(all, &finding.Finding{Kind: finding.FlowsUnjudged, Count: uses.Unjudged})
+		all = append(all, finding.Gap{Kind: finding.FlowsUnjudged, Count: uses.Unjudged})
 	}
 	if history.ShortLog && len(out.Rules) > 0 {
-		all = append(all, &finding.Finding{Kind: finding.ShortLog})
+		all = append(all, finding.Gap{Kind: finding.ShortLog})
 	}
-	all = append(all, states.GapsNear(ctx, s.Past, history.View, func(namespace string) bool {
+	return append(all, states.GapsNear(ctx, s.Past, history.View, func(namespace string) bool {
 		return slices.ContainsFunc(out.Rules, func(r *varvev1.UnusedRule) bool {
 			return namespace == "" || r.Policy.GetNamespace() == "" || r.Policy.GetNamespace() == namespace
 		})
 	})...)
-	return finding.Doubts(all...)
 }
 
-// shortRecords warns if nodes have recorded only a part of the period. Whether that hides flows is a matter of the doubts.
+// shortRecords warns if nodes have recorded only a part of the period. Whether that hides flows is a matter of the gaps.
 func shortRecords(c *varvev1.Coverage) []string {
 	short := slices.DeleteFunc(slices.Clone(c.Nodes), func(n *varvev1.NodeCoverage) bool {
 		return n.Problem != "" || cmp.Or(n.RecordedFromUnixNs, c.ToUnixNs) <= c.FromUnixNs

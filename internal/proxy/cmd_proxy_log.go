@@ -12,10 +12,10 @@ import (
 	"github.com/varve-net/varve/internal/kit/cli/calls"
 	"github.com/varve-net/varve/internal/kit/cli/cmdline"
 	"github.com/varve-net/varve/internal/kit/cli/complete"
-	"github.com/varve-net/varve/internal/kit/cli/conclude"
 	"github.com/varve-net/varve/internal/kit/cli/connection"
 	"github.com/varve-net/varve/internal/kit/cli/namespaced"
 	"github.com/varve-net/varve/internal/kit/cli/output"
+	"github.com/varve-net/varve/internal/kit/cli/report"
 )
 
 // proxyLog is what `fqdn log` and `http log` share: both show a log that the node's proxy keeps.
@@ -32,7 +32,7 @@ func (l *proxyLog) addFlags(
 ) {
 	flags := cmd.Flags()
 	flags.BoolVarP(&l.follow, "follow", "f", false, "also show new "+entries+", until interrupted")
-	conclude.AddAllNodes(cmd, &l.allNodes, entries)
+	report.AddAllNodes(cmd, &l.allNodes, entries)
 	flags.StringVar(&l.endpoint, "endpoint", "", "only "+entries+" "+relation+" this endpoint or workload, [NAMESPACE/]NAME")
 	flags.StringVar(&l.verdict, "verdict", "", "only "+entries+" with this verdict: "+strings.Join(verdicts, ", "))
 	flags.Var(cmdline.AgeFlag(out, &l.since, 0), "since", "only "+entries+" since this `time`: "+cmdline.TimeHelp)
@@ -70,12 +70,12 @@ func printProxyLog[Q, E any, M proxyEntry[E]](
 	if err != nil {
 		return err
 	}
-	var nodes conclude.NodeColumn
-	return conclude.ReceiveOwn(ctx, out, stream, follow, func(entry *E) error { return printProxyEntry(out, &nodes, M(entry), describe) })
+	var nodes report.NodeColumn
+	return report.ReceiveOwn(ctx, out, stream, follow, func(entry *E) error { return printProxyEntry(out, &nodes, M(entry), describe) })
 }
 
 // printProxyLogs is printProxyLog for all nodes. entry takes the entry out of a message.
-func printProxyLogs[Q, T, E any, W conclude.WithCoverage[T], M proxyEntry[E]](
+func printProxyLogs[Q, T, E any, W report.WithCoverage[T], M proxyEntry[E]](
 	ctx context.Context, out *output.Printer, read func(context.Context, *connect.Request[Q]) (*connect.ServerStreamForClient[T], error),
 	request *Q, follow bool, entry func(W) M, describe func(*output.Printer, M) string,
 ) error {
@@ -83,12 +83,12 @@ func printProxyLogs[Q, T, E any, W conclude.WithCoverage[T], M proxyEntry[E]](
 	if err != nil {
 		return err
 	}
-	var nodes conclude.NodeColumn
-	return conclude.ReceiveAll(ctx, out, stream, follow, func(m W) error { return printProxyEntry(out, &nodes, entry(m), describe) })
+	var nodes report.NodeColumn
+	return report.ReceiveAll(ctx, out, stream, follow, func(m W) error { return printProxyEntry(out, &nodes, entry(m), describe) })
 }
 
 func printProxyEntry[E any, M proxyEntry[E]](
-	out *output.Printer, nodes *conclude.NodeColumn, e M, describe func(*output.Printer, M) string,
+	out *output.Printer, nodes *report.NodeColumn, e M, describe func(*output.Printer, M) string,
 ) error {
 	paint := out.Colors.Bad
 	if e.GetVerdict() == "allowed" {

@@ -16,7 +16,6 @@ import (
 	"github.com/varve-net/varve/internal/gitops"
 	"github.com/varve-net/varve/internal/kit/cli/cmdline"
 	"github.com/varve-net/varve/internal/kit/cli/complete"
-	"github.com/varve-net/varve/internal/kit/cli/conclude"
 	"github.com/varve-net/varve/internal/kit/cli/connection"
 	"github.com/varve-net/varve/internal/kit/cli/exit"
 	"github.com/varve-net/varve/internal/kit/cli/human"
@@ -24,6 +23,7 @@ import (
 	"github.com/varve-net/varve/internal/kit/cli/output"
 	"github.com/varve-net/varve/internal/kit/cli/policyref"
 	"github.com/varve-net/varve/internal/kit/cli/render"
+	"github.com/varve-net/varve/internal/kit/cli/report"
 	"github.com/varve-net/varve/internal/upgrades"
 	"github.com/varve-net/varve/verdict/finding"
 )
@@ -53,7 +53,7 @@ With --correction, it tests what 'varve cluster corrections enable' would do now
 
 A flow is undecided if the record lacks something that the change depends on, such as the
 requests on a port that had no HTTP rule. The exit code is 1 if a verdict differs. It is 4
-if none does but varve could not see everything, and 4 if a node does not answer.
+if none is known to, but varve could not see everything.
 
 With --log no agent is needed. Give a state directory; or an exported log, and with
 --log-flows a copy of a state directory's folder "flows".
@@ -89,7 +89,7 @@ With --log no agent is needed. Give a state directory; or an exported log, and w
 				return err
 			}
 			defer gitops.WarnOfFolder(out, result.Plan)
-			return conclude.Replay(result).Print(out, result, func() { showReplay(out, result) })
+			return report.Print(out, result, report.OfReplay(result), func() { showReplay(out, result) })
 		}),
 	}
 	files.AddTo(cmd)
@@ -168,10 +168,9 @@ func showReplay(out *output.Printer, r *varvev1.AuditReplayResponse) {
 			fmt.Fprintf(out.Stdout, "  %s %s\n", human.Plural(int(note.n), "event"), note.text)
 		}
 	}
-	fmt.Fprintln(out.Stdout, strings.Join(render.CoverageLines(out, r.Coverage), "\n"))
 }
 
-// showUndecided lists the flows for which the record lacks something. The doubts have the groups that stand for unknown flows.
+// showUndecided lists the flows for which the record lacks something. The gaps have the groups that stand for unknown flows.
 func showUndecided(out *output.Printer, r *varvev1.AuditReplayResponse) {
 	groups := slices.DeleteFunc(slices.Clone(r.UndecidedGroups), func(x *varvev1.AuditReplayGroup) bool { return x.Flows == 0 })
 	if len(groups) == 0 {

@@ -63,8 +63,8 @@ func (s *SeenSource) hasKernelOf(node string) bool {
 	return node == s.Node && !s.Archive && s.Node != recorded.Node
 }
 
-// CoverageGap returns a doubt if a connection may have begun before a period, and the server has no conntrack to find it. Else nil.
-func (s *SeenSource) CoverageGap(period *varvev1.FlowPeriod, c *varvev1.Coverage) *finding.Finding {
+// CoverageGap returns a gap if a connection may have begun before a period, and the server has no conntrack to find it.
+func (s *SeenSource) CoverageGap(period *varvev1.FlowPeriod, c *varvev1.Coverage) []finding.Gap {
 	if !s.Archive || period.GetToUnixNs() != 0 {
 		return nil
 	}
@@ -77,5 +77,5 @@ func (s *SeenSource) CoverageGap(period *varvev1.FlowPeriod, c *varvev1.Coverage
 	if beginsNS == period.GetFromUnixNs() {
 		return nil
 	}
-	return &finding.Finding{Kind: finding.OpenUnknown, TimeUnixNs: beginsNS}
+	return []finding.Gap{{Kind: finding.OpenUnknown, TimeNS: beginsNS}}
 }

@@ -107,7 +107,7 @@ func (s *WhatIfService) ReplayCluster(
 	}
 	if len(c.objects) == 0 && !req.AgainstRecord && c.Correction == 0 { // no flow can change
 		covered := &varvev1.Coverage{FromUnixNs: period.FromUnixNs, ToUnixNs: cmp.Or(period.ToUnixNs, s.Records.Now().UnixNano())}
-		return &varvev1.AuditReplayResponse{Node: s.Node, Plan: c.plan, Coverage: covered, Doubts: finding.Doubts(s.States.Stale())}, nil
+		return &varvev1.AuditReplayResponse{Node: s.Node, Plan: c.plan, Coverage: covered, Doubts: finding.Encode(s.States.Stale()...)}, nil
 	}
 	what := c.PolicyOverride
 	ask := &varvev1.ReplayNodeRequest{
@@ -149,7 +149,7 @@ func (s *WhatIfService) ReplayCluster(
 	out := sumNodeResults(inOrder)
 	out.Node, out.Coverage, out.FromUnixNs, out.ToUnixNs = s.Node, covered, covered.FromUnixNs, covered.ToUnixNs
 	out.Plan = c.plan
-	s.addDoubts(ctx, out, c, period)
+	out.Doubts = finding.Encode(s.gapsOf(ctx, out, c, period)...)
 	for _, n := range covered.Nodes {
 		out.Gaps = append(out.Gaps, n.Gaps...)
 	}

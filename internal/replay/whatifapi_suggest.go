@@ -10,7 +10,7 @@ import (
 	"github.com/varve-net/varve/internal/flows"
 	"github.com/varve-net/varve/internal/kit/api/apierr"
 	"github.com/varve-net/varve/internal/kit/api/fanout"
-	"github.com/varve-net/varve/internal/kit/unseen"
+	"github.com/varve-net/varve/internal/kit/coverage"
 	"github.com/varve-net/varve/verdict/finding"
 )
 
@@ -67,11 +67,11 @@ func (s *WhatIfService) suggest(
 		return nil, connect.NewError(connect.CodeInternal, err)
 	}
 	out.Coverage = covered
-	doubts := append(unseen.OfCoverage(covered), s.Source.CoverageGap(period, covered))
-	if out.Manifest == "" && len(finding.Doubts(doubts...)) == 0 {
-		doubts = append(doubts, s.noFlows())
+	gaps := append(coverage.Gaps(covered), s.Source.CoverageGap(period, covered)...)
+	if out.Manifest == "" && len(gaps) == 0 {
+		gaps = append(gaps, s.noFlows())
 	}
-	out.Doubts = finding.Doubts(append(doubts, s.States.Stale())...)
+	out.Doubts = finding.Encode(append(gaps, s.States.Stale()...)...)
 	return connect.NewResponse(out), nil
 }
 

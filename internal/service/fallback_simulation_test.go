@@ -212,7 +212,7 @@ func (w *simulation) reaches(last byte) {
 		got = a.Service.Judged.Addr().As4()[3]
 	}
 	if got != last {
-		w.Fatalf("the client reaches %d, want %d: %s", got, last, a.Text)
+		w.Fatalf("the client reaches %d, want %d: %s", got, last, a.Result)
 	}
 }
 

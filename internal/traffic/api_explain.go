@@ -133,7 +133,7 @@ func (s *Service) explainExample(ctx context.Context, row *flows.Flow, span *aud
 	out, err := s.explainAt(ctx, &first, span)
 	if err == nil {
 		port := convert.PortText(row.Protocol, row.Port)
-		audit.ExplainAnswer(out, &finding.Finding{Kind: finding.OnlySummary, Client: out.From, Server: out.To, Port: port})
+		audit.ExplainAnswer(out, finding.OnlySummary{Client: out.From, Server: out.To, Port: port})
 	}
 	return out, err
 }
@@ -144,7 +144,7 @@ func (s *Service) explainAt(ctx context.Context, f *flows.Flow, span *audit.Outa
 		return s.explainExample(ctx, f, span)
 	}
 	q := audit.QueryOf(f)
-	out := &varvev1.ExplainTrafficResponse{From: q.From, To: q.To, SeenUnixNs: f.LastNS, Node: s.Node}
+	out := &varvev1.ExplainTrafficResponse{From: q.From.String(), To: q.To.String(), SeenUnixNs: f.LastNS, Node: s.Node}
 	if f.Verdict == flows.Dropped {
 		out.Refusal = audit.RefusalProto(&f.Request)
 	}
@@ -162,18 +162,14 @@ func (s *Service) explainAt(ctx context.Context, f *flows.Flow, span *audit.Outa
 			audit.ExplainAnswer(out, audit.FailedFlow(err))
 			return out, ctx.Err()
 		}
-		out.From, out.To = why.Question.From, why.Question.To
+		out.From, out.To = why.From.String(), why.To.String()
 	}
 	view, err := s.Past.View(ctx, why.Revision)
 	if err != nil {
 		audit.ExplainAnswer(out, audit.FailedFlow(err))
 		return out, ctx.Err()
 	}
-	out.Why = audit.WhyProto(view, why)
-	if q := s.States.Qualify(ctx, view, why.Answer, f.LastNS, false); len(q.Gaps) > 0 { // the outcome stays, since the flow shows it
-		out.Why.Findings, out.Why.Doubts = append(q.Findings, out.Why.Findings...), q.Gaps
-		audit.CompleteAnswer(out.Why)
-	}
+	out.Why = audit.FlowAnswer(view, why, s.States.Judge(ctx, view, why.Answer, f.LastNS, false))
 	out.Policies = sourceProtos(convert.DecidingSources(view, why.Answer))
 	audit.ExplainAnswer(out, enforcementNotes(why.Answer)...)
 	if why.FlipEvent != nil {
@@ -262,7 +258,7 @@ func (s *Service) addOutages(
 	}
 	earlier, err := s.Outages.Earlier(ctx, f, audit.BeganNS(why))
 	for _, e := range earlier {
-		flip := audit.WhyProto(span.View, e).Flip
+		flip := audit.FlipOf(e)
 		if flip != nil {
 			flip.Revert = "" // that outage is over
 		}
@@ -282,23 +278,26 @@ func (s *Service) stillRefused(
 		return s.explainAt(ctx, other, span)
 	case errors.Is(err, audit.ErrTooMany):
 		ended.Why, ended.Ended = nil, nil
-		audit.ExplainAnswer(ended, &finding.Finding{Kind: finding.TooManyDrops})
+		audit.ExplainAnswer(ended, finding.TooManyDrops)
 		return ended, nil
 	}
 	return ended, err
 }
 
 // enforcementNotes say where a node's enforcement mode decides an answer.
-func enforcementNotes(a *verdict.Answer) (notes []*finding.Finding) {
+func enforcementNotes(a *verdict.Answer) (notes []finding.Finding) {
+	add := func(kind finding.Kind[finding.Enforcement], subject verdict.Party, mode fsm.Enforcement) {
+		notes = append(notes, finding.Enforcement{Kind: kind, Subject: subject.String(), Setting: mode.Setting()})
+	}
 	for _, end := range []struct {
 		reason  verdict.Reason
 		subject verdict.Party
 	}{{a.Egress.Reason, a.From}, {a.Ingress.Reason, a.To}} {
 		if end.reason == verdict.AlwaysEnforced {
-			notes = append(notes, &finding.Finding{Kind: finding.AlwaysEnforced, Subject: end.subject.String(), Reason: fsm.EnforceAlways.Setting()})
+			add(finding.AlwaysEnforced, end.subject, fsm.EnforceAlways)
 		}
 		if end.reason == verdict.NeverEnforced && a.Allowed() {
-			notes = append(notes, &finding.Finding{Kind: finding.NeverEnforced, Subject: end.subject.String(), Reason: fsm.EnforceNever.Setting()})
+			add(finding.NeverEnforced, end.subject, fsm.EnforceNever)
 		}
 	}
 	return notes

@@ -184,7 +184,7 @@ func (c *comparison) compareAt(p pair, port policy.Port) (effect string, policie
 // dials a node, and arrives with the address of its own one.
 func (c *comparison) reach(verdicts *verdict.Cache, q verdict.Question) (*verdict.Answer, error) {
 	a, err := verdicts.Reach(q)
-	if err != nil || finding.First(a.Assumptions, finding.Untranslated) == nil {
+	if err != nil || !finding.Contains[finding.Untranslated](a.Assumptions) {
 		return a, err
 	}
 	q.From.Addr = q.From.Endpoint.IPv6

@@ -7,7 +7,9 @@ import (
 	"strings"
 	"time"
 
+	"github.com/varve-net/varve/api/findingpb"
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/internal/kit/past"
 	"github.com/varve-net/varve/internal/testkit/testcluster"
 	"github.com/varve-net/varve/verdict/finding"
 )
@@ -21,8 +23,8 @@ func (a *application) shortAnswer(q *varvev1.WhyRequest, at *testcluster.Machine
 }
 
 // hasPlace reports whether one of some findings, or of their reasons, is about a place.
-func hasPlace(all []*finding.Finding, place *finding.Finding) bool {
-	return slices.ContainsFunc(all, func(f *finding.Finding) bool {
+func hasPlace(all []*findingpb.Finding, place *findingpb.Finding) bool {
+	return slices.ContainsFunc(all, func(f *findingpb.Finding) bool {
 		onServer := place.Server == "" || f.Server == place.Server
 		ofSubject := place.Subject == "" || f.Subject == place.Subject
 		isThere := f.Kind == place.Kind && onServer && ofSubject
@@ -83,13 +85,20 @@ func (a *application) checkMiss(m mutation, why *varvev1.WhyResponse, answer str
 	if m.miss == "" || !isolates {
 		return true
 	}
-	rules := finding.In(finding.Brief(why.Findings), finding.Rule)
+	rules := briefOf(why, finding.Rule)
 	hasValue := func(value string) bool { return strings.Contains(value, m.miss) }
-	found := slices.ContainsFunc(rules, func(f *finding.Finding) bool {
+	found := slices.ContainsFunc(rules, func(f *findingpb.Finding) bool {
 		return slices.ContainsFunc(slices.Concat(f.Wanted, f.Found), hasValue)
 	})
-	if !found && slices.ContainsFunc(rules, finding.IsMiss) {
+	if !found && finding.Contains[finding.Wants](finding.Decode(rules...)) {
 		a.Errorf("the nearest miss lacks %s: %s", m.miss, answer)
 	}
 	return found
+}
+
+// briefOf returns the findings of the short answer, or only those of some parts.
+func briefOf(why *varvev1.WhyResponse, parts ...finding.Part) []*findingpb.Finding {
+	return slices.DeleteFunc(slices.Clone(why.Findings), func(f *findingpb.Finding) bool {
+		return !f.Brief || (parts != nil && !slices.Contains(parts, finding.Part(f.Part)))
+	})
 }

@@ -153,7 +153,7 @@ func (w *sharedCluster) checkList(apps []*busy, since string, s *tally) {
 	}
 	entries := map[*busy]int{}
 	for _, o := range list.Outages {
-		text := finding.Text(o.Findings...)
+		text := finding.Text(finding.Decode(o.Findings...)...)
 		i := slices.IndexFunc(apps, func(b *busy) bool { return b.owns(o) && b.broken != nil })
 		if i < 0 {
 			w.Errorf("a false entry: %s\n%v", text, o.Links)
@@ -178,12 +178,12 @@ func (w *sharedCluster) checkList(apps []*busy, since string, s *tally) {
 
 // isNamedBy reports whether an answer has the mutation or its place, and whether it has any cause.
 func (b *busy) isNamedBy(why *varvev1.WhyResponse) (named, blames bool) {
-	causes := finding.In(why.Findings, finding.Cause)
+	causes := briefOf(why, finding.Cause)
 	for _, f := range causes {
 		named = named || slices.ContainsFunc(f.Revisions, func(r uint64) bool { return b.first <= r && r <= b.last })
 	}
 	if place := b.broken.place; place != nil {
 		named = named || hasPlace(why.Findings, place)
 	}
-	return named, finding.First(causes, finding.Caused) != nil
+	return named, finding.Has(finding.Decode(causes...), finding.Caused)
 }

@@ -9,6 +9,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
+	"github.com/varve-net/varve/api/findingpb"
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/verdict/finding"
 )
@@ -61,6 +62,6 @@ func (a *application) masqueradeAndAsk(s *score) {
 			a.Fatal("the connection works")
 		}
 	}
-	m := mutation{text: "n1 masquerades", finding: "dropped", place: &finding.Finding{Kind: finding.DropsAsNode}}
+	m := mutation{text: "n1 masquerades", finding: "dropped", place: &findingpb.Finding{Kind: string(finding.DropsAsNode)}}
 	a.judge(s, m, client, func(*varvev1.AuditEvent) bool { return false })
 }

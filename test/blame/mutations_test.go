@@ -11,6 +11,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
+	"github.com/varve-net/varve/api/findingpb"
 	"github.com/varve-net/varve/internal/testkit/testcluster"
 	"github.com/varve-net/varve/verdict/finding"
 )
@@ -19,7 +20,7 @@ import (
 type mutation struct {
 	text string
 	// place, if set, has the kind and the fields of what the answer must say instead of naming a revision, with finding.
-	place   *finding.Finding
+	place   *findingpb.Finding
 	finding string
 	// miss, if set, is a value that the nearest miss must have, if a default deny drops the connection.
 	miss string
@@ -222,13 +223,13 @@ func (a *application) stopListener() mutation {
 	}
 	p := pick(a.r, web.pods...)
 	a.Must(ignoreClosed(p.listener.Close()))
-	place := &finding.Finding{Kind: finding.NoListener, Server: p.name}
+	place := &findingpb.Finding{Kind: string(finding.NoListener), Server: p.name}
 	return mutation{text: "stops the server of " + p.name, finding: "refused", place: place, repair: func() { a.replace(web, p) }}
 }
 
 func (a *application) cutLink() mutation {
 	a.Must(a.n2.Lose(pick(a.r, testcluster.In, testcluster.Out), a.n1))
-	place := &finding.Finding{Kind: finding.NodesApart}
+	place := &findingpb.Finding{Kind: string(finding.NodesApart)}
 	return mutation{text: "cuts the link", finding: "unreachable", place: place, repair: a.repairLink, quiet: true}
 }
 
@@ -251,7 +252,7 @@ func (a *application) repairLink() {
 func (a *application) loseLargePackets() mutation {
 	a.Must(a.n2.LoseLarge(testcluster.In, 1400), a.n2.LoseLarge(testcluster.Out, 1400))
 	return mutation{
-		text: "large packets get lost", finding: "mtu", place: &finding.Finding{Kind: finding.MTU}, repair: a.repairLink, quiet: true,
+		text: "large packets get lost", finding: "mtu", place: &findingpb.Finding{Kind: string(finding.MTU)}, repair: a.repairLink, quiet: true,
 	}
 }
 
@@ -268,7 +269,7 @@ func (a *application) keepOldAddress() mutation {
 	a.dial = func(ctx context.Context, from *pod) error {
 		return httpGet(ctx, from.NS, netip.AddrPortFrom(old.addr, 8080))
 	}
-	place := &finding.Finding{Kind: finding.OldAddress, Subject: old.name}
+	place := &findingpb.Finding{Kind: "old-address", Subject: old.name}
 	return mutation{text: "the client keeps the address of " + old.name, finding: "old-address", place: place, quiet: true}
 }
 

@@ -14,7 +14,6 @@ import (
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/internal/testkit/testcluster"
 	"github.com/varve-net/varve/internal/testkit/testseed"
-	"github.com/varve-net/varve/verdict/finding"
 )
 
 var outages = flag.Int("outages", 200, "how many outages TestRandomOutages explains")
@@ -119,7 +118,7 @@ func (a *application) judge(s *score, m mutation, client *pod, isBreak func(*var
 	}
 	if m.place != nil {
 		rightFinding := e.GetFinding() == m.finding || e.GetFinding() == "dns"
-		names = !blames && rightFinding && hasPlace(finding.Brief(why.Findings), m.place)
+		names = !blames && rightFinding && hasPlace(briefOf(why), m.place)
 	}
 	short := a.shortAnswer(question, client.node)
 	answer := fmt.Sprintf("%v:\n%s%v\n%v\n%v", question, short, why.Flip.GetEvent(), d, e)
@@ -152,7 +151,7 @@ func (a *application) tryRemedies(s *score, why *varvev1.WhyResponse, answer str
 	}
 	commands, restarts := d.GetCommands(), 0
 	for _, f := range why.Findings {
-		if f.Kind == finding.RestartAgent {
+		if f.Kind == "restart-agent" {
 			node := map[string]*testcluster.Machine{"n1": a.n1, "n2": a.n2}[f.Nodes[0]]
 			a.restart(node, append(slices.Clone(a.flags[node]), strings.Fields(f.Command)...)...)
 			restarts++

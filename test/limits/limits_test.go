@@ -16,6 +16,7 @@ import (
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/projections"
 	"github.com/varve-net/varve/verdict"
+	"github.com/varve-net/varve/verdict/finding"
 )
 
 const node = "node"
@@ -104,7 +105,7 @@ func (c *cluster) expect(connection string, allowed bool) {
 	}, q)
 	must(c.t, err)
 	if a.Allowed() != allowed {
-		c.t.Errorf("%s: allowed is %t (%s, %s, %s)", connection, a.Allowed(), a.Egress.Reason, a.Ingress.Reason, a.Text)
+		c.t.Errorf("%s: allowed is %t (%s, %s, %s)", connection, a.Allowed(), a.Egress.Reason, a.Ingress.Reason, finding.Text(a.Conclusion...))
 	}
 }
 

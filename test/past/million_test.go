@@ -22,6 +22,7 @@ import (
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/audit"
 	"github.com/varve-net/varve/internal/kit/past"
+	"github.com/varve-net/varve/internal/kit/peerref"
 	"github.com/varve-net/varve/internal/restore/restoreplan"
 	"github.com/varve-net/varve/internal/testkit/genhistory"
 	"github.com/varve-net/varve/internal/testkit/testseed"
@@ -103,23 +104,23 @@ func writeWithCrashes(t *testing.T, dir string, random *rand.Rand) {
 }
 
 // drawQuestions returns questions about random pairs of endpoints. Most pairs are in the same namespace.
-func drawQuestions(m genhistory.Mix, random *rand.Rand) []audit.Question {
+func drawQuestions(m genhistory.Mix, random *rand.Rand) []audit.Query {
 	pod := func(i int) string { return fmt.Sprintf("team-%d/web-%d", i%m.Namespaces, i) }
 	port := audit.Port{Protocol: 6, Number: 80}
-	var out []audit.Question
+	var out []audit.Query
 	for range 3 {
 		a := random.IntN(m.Endpoints)
 		b := (a + m.Namespaces*(1+random.IntN(m.Endpoints/m.Namespaces-1))) % m.Endpoints
-		out = append(out, audit.Question{From: pod(a), To: pod(b), Port: port}, audit.Question{From: genhistory.Address(b, m.Nodes).String(), To: pod(a), Port: port})
+		out = append(out, audit.Query{From: named(pod(a)), To: named(pod(b)), Port: port}, audit.Query{From: named(genhistory.Address(b, m.Nodes).String()), To: named(pod(a)), Port: port})
 	}
 	a, b := random.IntN(m.Endpoints), random.IntN(m.Endpoints)
-	return append(out, audit.Question{From: pod(a), To: pod(b), Port: port},
-		audit.Question{From: pod(a), To: "192.0.2.200", Port: audit.Port{Protocol: 6, Number: 443}})
+	return append(out, audit.Query{From: named(pod(a)), To: named(pod(b)), Port: port},
+		audit.Query{From: named(pod(a)), To: named("192.0.2.200"), Port: audit.Port{Protocol: 6, Number: 443}})
 }
 
 // walkAll reads all records. It compares each with the expected event of the history, and applies it to the
 // model and to a State.
-func walkAll(t *testing.T, archive *past.Archive, m genhistory.Mix, questions []audit.Question, random *rand.Rand) *walk {
+func walkAll(t *testing.T, archive *past.Archive, m genhistory.Mix, questions []audit.Query, random *rand.Rand) *walk {
 	t.Helper()
 	w := &walk{
 		head: log.Revision(m.Events), digests: map[log.Revision]log.Hash{}, lines: map[log.Revision]map[string]string{},
@@ -273,7 +274,7 @@ func (w *walk) checkDiff(t *testing.T, was, is fsm.View) {
 }
 
 // checkAnswers compares the answers of `audit why` and `audit bisect` with the replay.
-func (w *walk) checkAnswers(t *testing.T, archive *past.Archive, questions []audit.Question) {
+func (w *walk) checkAnswers(t *testing.T, archive *past.Archive, questions []audit.Query) {
 	t.Helper()
 	a := &audit.Auditor{Past: archive.Past}
 	var all, one []time.Duration
@@ -310,7 +311,7 @@ func (w *walk) checkAnswers(t *testing.T, archive *past.Archive, questions []aud
 }
 
 // checkWhy compares one answer, and the event that it names as the last change.
-func (w *walk) checkWhy(t *testing.T, a *audit.Auditor, q audit.Question, at log.Revision, flips []audit.Flip) {
+func (w *walk) checkWhy(t *testing.T, a *audit.Auditor, q audit.Query, at log.Revision, flips []audit.Flip) {
 	t.Helper()
 	outcome, last := audit.Absent, upTo(flips, at)
 	if last != nil {
@@ -352,4 +353,13 @@ func after(flips []audit.Flip, at log.Revision) *audit.Flip {
 		}
 	}
 	return nil
+}
+
+// named parses one end of a query.
+func named(words string) peerref.Name {
+	n, err := peerref.Parse(words)
+	if err != nil {
+		panic(err)
+	}
+	return n
 }

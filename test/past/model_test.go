@@ -154,9 +154,9 @@ func (m *model) collect(c *eventpb.DnsCollected) {
 }
 
 // outcome answers a question, with all policies that may select the client or the server.
-func (m *model) outcome(q audit.Question) audit.Outcome {
-	from, okFrom := m.party(q.From)
-	to, okTo := m.party(q.To)
+func (m *model) outcome(q audit.Query) audit.Outcome {
+	from, okFrom := m.party(q.From.String())
+	to, okTo := m.party(q.To.String())
 	if !okFrom || !okTo {
 		return audit.Absent
 	}

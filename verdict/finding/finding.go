@@ -1,18 +1,19 @@
-// Package finding has the kinds of statements about a connection, their order, and their sentences (ADR 145).
+// Package finding is the model of each answer (ADR 167). A [Report] has findings and coverage gaps. Each kind of [Finding] is a
+// type that writes its own sentence, and a [Gap] is what varve could not see.
 //
-// Other packages only fill the fields of a [Finding]. [Rank] decides what matters, [Text] makes sentences, and [Lines] lays
-// out the short answer. The package is pure.
+// The report decides the exit code, and lays out the lines for a terminal. [Encode] and [Decode] convert findings at the API.
+// The package is pure.
 package finding
 
 import (
 	"fmt"
 	"slices"
-
-	"github.com/varve-net/varve/api/findingpb"
 )
 
 // Finding is one statement. It must not change once it is part of a list, since lists share their findings.
-type Finding = findingpb.Finding
+type Finding interface {
+	say(Clock) statement
+}
 
 // Part is a section of an answer. The words are part of the API.
 type Part string
@@ -29,7 +30,7 @@ const (
 	Trial    Part = "trial" // what has come of undoing changes in a copy of the state
 	Evidence Part = "evidence"
 	Caveat   Part = "caveat"
-	// fragment is the part of a kind that only continues another finding.
+	// fragment is the part of a finding that only continues another one.
 	fragment Part = ""
 )
 
@@ -44,62 +45,92 @@ const (
 	wide            // never
 	withUndo        // unless its remedy is a new policy
 	kept            // even if other findings must go
-	doubt           // like kept. It also says that the answer itself may be wrong
 )
 
-type kind struct {
-	part     Part
-	weight   weight
-	template []segment
+// statement is what a finding says, and where.
+type statement struct {
+	kind   string // the API's word
+	part   Part
+	weight weight
+	text   string // empty if the finding lacks a field that its sentence needs
+	block  string // lines below the text: a diff, a manifest or commands
 }
 
-// kinds is complete when the package is initialised.
-var kinds = map[string]kind{}
-
-// define adds a kind, and returns its name. See [parse] for the template.
-func define(name string, part Part, w weight, template string) string {
-	if _, twice := kinds[name]; twice {
-		panic(fmt.Sprintf("finding: kind %q is defined twice", name))
-	}
-	kinds[name] = kind{part: part, weight: w, template: parse(template)}
-	return name
+// says returns a statement of a part, with the [sentence] of a format.
+func (p Part) says[K ~string](kind K, format string, args ...any) statement {
+	return statement{kind: string(kind), part: p, text: sentence(format, args...)}
 }
 
-// PartOf returns the part of a finding. A kind of a later release keeps the part that it came with.
-func PartOf(f *Finding) Part {
-	if k, known := kinds[f.Kind]; known {
-		return k.part
-	}
-	return Part(f.Part)
+func (s statement) weighs(w weight) statement {
+	s.weight = w
+	return s
 }
 
-// Doubts returns the findings that make an answer undecided, with their sentences (ADR 146). The list may have nil.
-func Doubts(all ...*Finding) []*Finding {
-	return Rank(slices.DeleteFunc(slices.Clone(all), func(f *Finding) bool { return kinds[f.GetKind()].weight != doubt }))
+func (s statement) above(block string) statement {
+	s.block = block
+	return s
 }
+
+// Kind tells the variants of a type T apart. It is the API's word for the finding.
+type Kind[T any] string
+
+// Remark is a finding without fields.
+type Remark struct{ statement }
+
+func (r Remark) say(Clock) statement { return r.statement }
+
+// PartOf returns the part of a finding.
+func PartOf(f Finding) Part { return f.say(UTC).part }
+
+// KindOf returns the API's word for a finding.
+func KindOf(f Finding) string { return f.say(UTC).kind }
 
 // In returns the findings of some parts.
-func In(all []*Finding, parts ...Part) []*Finding {
-	return slices.DeleteFunc(slices.Clone(all), func(f *Finding) bool { return !slices.Contains(parts, PartOf(f)) })
+func In(all []Finding, parts ...Part) []Finding {
+	return slices.DeleteFunc(slices.Clone(all), func(f Finding) bool { return !slices.Contains(parts, PartOf(f)) })
 }
 
 // Without returns the findings of all other parts.
-func Without(all []*Finding, parts ...Part) []*Finding {
-	return slices.DeleteFunc(slices.Clone(all), func(f *Finding) bool { return slices.Contains(parts, PartOf(f)) })
+func Without(all []Finding, parts ...Part) []Finding {
+	return slices.DeleteFunc(slices.Clone(all), func(f Finding) bool { return slices.Contains(parts, PartOf(f)) })
 }
 
-// First returns the first finding that has one of some kinds, or nil.
-func First(all []*Finding, kinds ...string) *Finding {
+// First returns the first finding of a type.
+func First[T Finding](all []Finding) (first T, ok bool) {
 	for _, f := range all {
-		if slices.Contains(kinds, f.Kind) {
-			return f
+		if found, ok := f.(T); ok {
+			return found, true
 		}
 	}
-	return nil
+	return first, false
 }
 
-// Of is a list of findings, for the field Because.
-func Of(all ...*Finding) []*Finding { return all }
+// Contains reports whether a list has a finding of a type.
+func Contains[T Finding](all []Finding) bool {
+	_, ok := First[T](all)
+	return ok
+}
+
+// Has reports whether a list has one of some variants of a type.
+func Has[F, T Finding](all []F, kinds ...Kind[T]) bool {
+	return slices.ContainsFunc(all, func(f F) bool {
+		_, ok := Finding(f).(T)
+		return ok && slices.Contains(kinds, Kind[T](KindOf(f)))
+	})
+}
+
+// In reports whether a list has the remark.
+func (r Remark) In(all []Finding) bool {
+	return slices.ContainsFunc(all, func(f Finding) bool { return f == Finding(r) })
+}
+
+// Of returns findings of one type as a list.
+func Of[T Finding](all ...T) (list []Finding) {
+	for _, f := range all {
+		list = append(list, f)
+	}
+	return list
+}
 
 // Strings returns the values of a list field.
 func Strings[T fmt.Stringer](items ...T) []string {

@@ -1,13 +1,14 @@
 package finding
 
 import (
+	"fmt"
 	"slices"
 	"strings"
 	"unicode"
 	"unicode/utf8"
 )
 
-// The size of the short answer.
+// The size of the short answer about a connection.
 const (
 	MaxColumns = 120
 	MaxLines   = 12 // of sentences; a block may have as many again
@@ -15,9 +16,20 @@ const (
 	Indent = "    "
 	// maxWrapped limits the lines of one finding.
 	maxWrapped = 4
+	// maxGaps limits the gaps that a report prints.
+	maxGaps = 10
 )
 
-// Line is a line of the short answer.
+// Layout says how a report is printed.
+type Layout struct {
+	Clock Clock
+	// Wide asks for all findings, with their blocks.
+	Wide bool
+	// Wraps says that the caller breaks long lines, as for a terminal. The short answer is otherwise broken at MaxColumns.
+	Wraps bool
+}
+
+// Line is a line of a report.
 type Line struct {
 	Text    string
 	Part    Part
@@ -26,33 +38,24 @@ type Line struct {
 
 // paragraph has the lines of one finding.
 type paragraph struct {
-	*Finding
+	ranked
 	lines []string
 }
 
-// Lines lays out the short answer of some ranked findings. It has one block at most: that of the remedy, or else a diff.
-func Lines(ranked []*Finding, clock Clock) (out []Line) {
-	var all []paragraph
-	for _, f := range Brief(ranked) {
-		f = fitting(f)
-		all = append(all, paragraph{f, wrap(f, clock)})
-	}
-	all, cut := shorten(all)
-	var withBlock *Finding
-	for _, p := range all {
-		if p.Block != "" && (withBlock == nil || PartOf(p.Finding) == Remedy) {
-			withBlock = p.Finding
-		}
+// Lines is the one renderer. A report with a headline is the answer about a connection, and is kept short: it has MaxLines at
+// most, and one block.
+func (r Report) Lines(l Layout) (out []Line) {
+	all := r.paragraphs(l)
+	cut := false
+	if len(all) > 0 && all[0].part == Headline && !l.Wide {
+		all, cut = shorten(all, l)
 	}
 	for _, p := range all {
-		part := PartOf(p.Finding)
 		for _, text := range p.lines {
-			out = append(out, Line{Text: text, Part: part})
+			out = append(out, Line{Text: text, Part: p.part})
 		}
-		if p.Finding == withBlock {
-			for _, text := range blockLines(p.Finding) {
-				out = append(out, Line{Text: text, Part: part, InBlock: true})
-			}
+		for _, text := range blockLines(p.statement, l.Wide) {
+			out = append(out, Line{Text: text, Part: p.part, InBlock: true})
 		}
 	}
 	if cut {
@@ -61,62 +64,122 @@ func Lines(ranked []*Finding, clock Clock) (out []Line) {
 	return out
 }
 
-// fitting replaces a remedy that is too long by a pointer to it. A part of a command is of no use.
-func fitting(f *Finding) *Finding {
-	lines := strings.Split(f.Block+"\nUndo:  "+f.Command+"...", "\n") // its side effects may be cut
-	fits := len(lines) <= MaxLines+1 && !slices.ContainsFunc(lines, isTooLong)
-	switch {
-	case fits:
-	case f.Kind == Allow:
-		return &Finding{Kind: AllowElsewhere, Reason: f.Reason, Because: f.Because}
-	case f.Kind == Undo, f.Kind == UndoMany:
-		return &Finding{Kind: UndoElsewhere, Because: f.Because}
+func (r Report) paragraphs(l Layout) (all []paragraph) {
+	gaps, more := 0, 0
+	for _, f := range rank(r.All(), l.Clock) {
+		g, isGap := f.Finding.(Gap)
+		if isGap && Has(r.Gaps, g.Kind) {
+			f.text = incomplete(f.text)
+		}
+		if isGap {
+			gaps++
+		}
+		switch {
+		case isGap && gaps > maxGaps && !l.Wide:
+			more++
+		case f.brief || l.Wide:
+			all = append(all, paragraph{f, []string{Printable(f.text)}})
+		}
 	}
-	return f
+	if more > 0 {
+		rest := fmt.Sprintf("and %d more gaps; -o wide lists them", more)
+		all = append(all, paragraph{ranked{statement: statement{part: Caveat, text: rest}}, []string{rest}})
+	}
+	return all
+}
+
+// incomplete marks the sentence of a gap. Without the full stop, a time at the end can be copied.
+func incomplete(sentence string) string {
+	text := []rune(strings.TrimSuffix(sentence, "."))
+	if len(text) > 1 && !unicode.IsUpper(text[1]) {
+		text[0] = unicode.ToLower(text[0])
+	}
+	return "INCOMPLETE: " + string(text)
+}
+
+// shorten drops findings until the rest fits into MaxLines of MaxColumns. It keeps the block of the remedy, or else one diff.
+func shorten(all []paragraph, l Layout) (_ []paragraph, cut bool) {
+	for i := range all {
+		all[i].statement = fitting(all[i].ranked)
+		all[i].lines = wrap(all[i].statement)
+	}
+	for total := linesIn(all); total > MaxLines || (total == MaxLines && cut); total = linesIn(all) {
+		worst := leastNeeded(all)
+		all, cut = slices.Delete(all, worst, worst+1), true
+	}
+	withBlock := -1
+	for i, p := range all {
+		if p.block != "" && (withBlock < 0 || p.part == Remedy) {
+			withBlock = i
+		}
+	}
+	for i, p := range all {
+		if i != withBlock {
+			all[i].block = ""
+		}
+		if l.Wraps && p.part != Remedy {
+			all[i].lines = []string{clip(Printable(p.text), maxWrapped*MaxColumns)}
+		}
+	}
+	return all, cut
+}
+
+func linesIn(all []paragraph, parts ...Part) (n int) {
+	for _, p := range all {
+		if parts == nil || slices.Contains(parts, p.part) {
+			n += len(p.lines)
+		}
+	}
+	return n
+}
+
+// leastNeeded returns the last paragraph of the longest part. It spares gaps and the first of each part as long as it can.
+func leastNeeded(all []paragraph) (worst int) {
+	worstCost := -1
+	for i, p := range all[1:] {
+		cost := linesIn(all, p.part)
+		switch {
+		case p.weight == kept, p.part == Remedy:
+			cost = 0
+		case p.part == Caveat:
+			cost += 2 * MaxLines
+		case all[i].part == p.part, p.part == Trial:
+			cost += MaxLines
+		}
+		if cost >= worstCost {
+			worst, worstCost = i+1, cost
+		}
+	}
+	return worst
+}
+
+// effectsGap stands between a command and its side effects.
+const effectsGap = "    "
+
+// fitting replaces a remedy that is too long by a pointer to it. A part of a command is of no use.
+func fitting(r ranked) statement {
+	remedy, ok := r.Finding.(interface{ pointer() statement })
+	command, _, _ := strings.Cut(r.text, effectsGap)
+	lines := strings.Split(r.block+"\n"+command+"...", "\n") // its side effects may be cut
+	fits := len(lines) <= MaxLines+1 && !slices.ContainsFunc(lines, isTooLong)
+	if !ok || fits {
+		return r.statement
+	}
+	return remedy.pointer()
 }
 
 func isTooLong(line string) bool { return utf8.RuneCountInString(line) > MaxColumns }
 
-// shorten drops findings until the rest fits. It takes the last one of the longest part, and spares doubts and the first of
-// each part as long as it can.
-func shorten(all []paragraph) (_ []paragraph, cut bool) {
-	for {
-		total, ofPart := 0, map[Part]int{}
-		for _, p := range all {
-			total += len(p.lines)
-			ofPart[PartOf(p.Finding)] += len(p.lines)
+// wrap breaks a sentence at spaces. The side effects of a command get a line of their own instead, unless a block follows.
+func wrap(s statement) (lines []string) {
+	rest := Printable(s.text)
+	if command, effects, found := strings.Cut(rest, effectsGap); found && s.part == Remedy && isTooLong(rest) {
+		if s.block != "" {
+			return []string{clip(rest, MaxColumns)}
 		}
-		if total < MaxLines || (total == MaxLines && !cut) {
-			return all, cut
-		}
-		worst, worstCost := 0, -1
-		for i, p := range all[1:] {
-			part := PartOf(p.Finding)
-			cost := ofPart[part]
-			follows := PartOf(all[i].Finding) == part
-			switch {
-			case kinds[p.Kind].weight >= kept, part == Remedy:
-				cost = 0
-			case part == Caveat:
-				cost += 2 * MaxLines
-			case follows, part == Trial:
-				cost += MaxLines
-			}
-			if cost >= worstCost {
-				worst, worstCost = i+1, cost
-			}
-		}
-		all, cut = slices.Delete(all, worst, worst+1), true
+		return []string{command, clip("       "+effects, MaxColumns)}
 	}
-}
-
-// wrap breaks the sentence of a finding at spaces. The side effects of a command get a line of their own instead.
-func wrap(f *Finding, clock Clock) (lines []string) {
-	rest := Printable(sentence(f, clock))
-	if command, effects, found := strings.Cut(rest, "    "); found && f.Kind == Undo && isTooLong(rest) {
-		return []string{command, clip("       " + effects)}
-	}
-	for isTooLong(rest) && len(lines) < maxWrapped-1 && f.Kind != Allow {
+	for isTooLong(rest) && len(lines) < maxWrapped-1 {
 		head := string([]rune(rest)[:MaxColumns+1])
 		end := strings.LastIndex(head, " ")
 		if sentenceEnd := strings.LastIndex(head, ". "); sentenceEnd > MaxColumns/2 {
@@ -128,37 +191,33 @@ func wrap(f *Finding, clock Clock) (lines []string) {
 		lines = append(lines, strings.TrimRight(rest[:end], " "))
 		rest = "  " + strings.TrimLeft(rest[end:], " ")
 	}
-	return append(lines, clip(rest))
+	return append(lines, clip(rest, MaxColumns))
 }
 
-func clip(line string) string {
-	if !isTooLong(line) {
+func clip(line string, columns int) string {
+	if utf8.RuneCountInString(line) <= columns {
 		return line
 	}
-	return string([]rune(line)[:MaxColumns-len("...")]) + "..."
+	return string([]rune(line)[:columns-len("...")]) + "..."
 }
 
-// Printable replaces control characters by spaces, so that users' text cannot move the cursor.
-func Printable(text string) string {
-	return strings.Map(func(r rune) rune {
-		if unicode.IsPrint(r) {
-			return r
-		}
-		return ' '
-	}, text)
-}
-
-// blockLines returns a remedy as it is, so that it can be pasted. It indents and shortens a diff.
-func blockLines(f *Finding) []string {
-	lines := strings.Split(f.Block, "\n")
-	if PartOf(f) == Remedy {
+// blockLines returns a remedy as it is, so that it can be pasted. It indents another block, and shortens it unless whole is set.
+func blockLines(s statement, whole bool) []string {
+	if s.block == "" {
+		return nil
+	}
+	lines := strings.Split(s.block, "\n")
+	if s.part == Remedy {
 		return lines
 	}
-	if len(lines) > MaxLines {
+	if len(lines) > MaxLines && !whole {
 		lines = append(lines[:MaxLines-1], "... see -o wide")
 	}
 	for i, line := range lines {
-		lines[i] = clip(Indent + Printable(line))
+		lines[i] = Indent + Printable(line)
+		if !whole {
+			lines[i] = clip(lines[i], MaxColumns)
+		}
 	}
 	return lines
 }

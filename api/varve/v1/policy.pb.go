@@ -1280,6 +1280,7 @@ type VerdictResponse struct {
 	Explanation   string               `protobuf:"bytes,13,opt,name=explanation,proto3" json:"explanation,omitempty"` // the same for people, in one sentence
 	Caveat        string               `protobuf:"bytes,14,opt,name=caveat,proto3" json:"caveat,omitempty"`           // what the answer assumes because the log cannot know it; often empty
 	Doubts        []*findingpb.Finding `protobuf:"bytes,15,rep,name=doubts,proto3" json:"doubts,omitempty"`           // with any, allowed is only what the log says
+	Findings      []*findingpb.Finding `protobuf:"bytes,16,rep,name=findings,proto3" json:"findings,omitempty"`       // what explanation and caveat say, with fields
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1415,6 +1416,13 @@ func (x *VerdictResponse) GetCaveat() string {
 func (x *VerdictResponse) GetDoubts() []*findingpb.Finding {
 	if x != nil {
 		return x.Doubts
+	}
+	return nil
+}
+
+func (x *VerdictResponse) GetFindings() []*findingpb.Finding {
+	if x != nil {
+		return x.Findings
 	}
 	return nil
 }
@@ -2250,7 +2258,7 @@ const file_api_varve_v1_policy_proto_rawDesc = "" +
 	"\aheaders\x18\x04 \x03(\tR\aheaders\x12\x1f\n" +
 	"\vserver_name\x18\x05 \x01(\tR\n" +
 	"serverName\x12\x19\n" +
-	"\bdns_name\x18\x06 \x01(\tR\adnsName\"\xb9\x04\n" +
+	"\bdns_name\x18\x06 \x01(\tR\adnsName\"\xf0\x04\n" +
 	"\x0fVerdictResponse\x12\x18\n" +
 	"\aallowed\x18\x01 \x01(\bR\aallowed\x12\x1a\n" +
 	"\brevision\x18\x02 \x01(\x04R\brevision\x12*\n" +
@@ -2267,7 +2275,8 @@ const file_api_varve_v1_policy_proto_rawDesc = "" +
 	"\x06reason\x18\f \x01(\tR\x06reason\x12 \n" +
 	"\vexplanation\x18\r \x01(\tR\vexplanation\x12\x16\n" +
 	"\x06caveat\x18\x0e \x01(\tR\x06caveat\x121\n" +
-	"\x06doubts\x18\x0f \x03(\v2\x19.varve.finding.v1.FindingR\x06doubts\"\x86\x01\n" +
+	"\x06doubts\x18\x0f \x03(\v2\x19.varve.finding.v1.FindingR\x06doubts\x125\n" +
+	"\bfindings\x18\x10 \x03(\v2\x19.varve.finding.v1.FindingR\bfindings\"\x86\x01\n" +
 	"\x0eVerdictService\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04port\x18\x02 \x01(\tR\x04port\x124\n" +
@@ -2413,32 +2422,33 @@ var file_api_varve_v1_policy_proto_depIdxs = []int32{
 	29, // 22: varve.v1.VerdictResponse.at:type_name -> varve.v1.Moment
 	19, // 23: varve.v1.VerdictResponse.service:type_name -> varve.v1.VerdictService
 	30, // 24: varve.v1.VerdictResponse.doubts:type_name -> varve.finding.v1.Finding
-	20, // 25: varve.v1.VerdictService.backends:type_name -> varve.v1.VerdictBackend
-	23, // 26: varve.v1.DirectionVerdict.rules:type_name -> varve.v1.DecidingRule
-	24, // 27: varve.v1.DirectionVerdict.isolated_by:type_name -> varve.v1.IsolatingSpec
-	26, // 28: varve.v1.DirectionVerdict.facts:type_name -> varve.v1.LearnedAddress
-	23, // 29: varve.v1.DirectionVerdict.passed_by:type_name -> varve.v1.DecidingRule
-	27, // 30: varve.v1.DecidingRule.policy:type_name -> varve.event.v1.PolicyRef
-	27, // 31: varve.v1.IsolatingSpec.policy:type_name -> varve.event.v1.PolicyRef
-	23, // 32: varve.v1.NameVerdict.rules:type_name -> varve.v1.DecidingRule
-	26, // 33: varve.v1.NameVerdict.addresses:type_name -> varve.v1.LearnedAddress
-	1,  // 34: varve.v1.PolicyService.Apply:input_type -> varve.v1.ApplyPolicyRequest
-	7,  // 35: varve.v1.PolicyService.Validate:input_type -> varve.v1.ValidatePolicyRequest
-	10, // 36: varve.v1.PolicyService.List:input_type -> varve.v1.ListPoliciesRequest
-	12, // 37: varve.v1.PolicyService.Get:input_type -> varve.v1.GetPolicyRequest
-	14, // 38: varve.v1.PolicyService.Delete:input_type -> varve.v1.DeletePolicyRequest
-	16, // 39: varve.v1.PolicyService.Verdict:input_type -> varve.v1.VerdictRequest
-	3,  // 40: varve.v1.PolicyService.Apply:output_type -> varve.v1.ApplyPolicyResponse
-	8,  // 41: varve.v1.PolicyService.Validate:output_type -> varve.v1.ValidatePolicyResponse
-	11, // 42: varve.v1.PolicyService.List:output_type -> varve.v1.ListPoliciesResponse
-	13, // 43: varve.v1.PolicyService.Get:output_type -> varve.v1.GetPolicyResponse
-	15, // 44: varve.v1.PolicyService.Delete:output_type -> varve.v1.DeletePolicyResponse
-	18, // 45: varve.v1.PolicyService.Verdict:output_type -> varve.v1.VerdictResponse
-	40, // [40:46] is the sub-list for method output_type
-	34, // [34:40] is the sub-list for method input_type
-	34, // [34:34] is the sub-list for extension type_name
-	34, // [34:34] is the sub-list for extension extendee
-	0,  // [0:34] is the sub-list for field type_name
+	30, // 25: varve.v1.VerdictResponse.findings:type_name -> varve.finding.v1.Finding
+	20, // 26: varve.v1.VerdictService.backends:type_name -> varve.v1.VerdictBackend
+	23, // 27: varve.v1.DirectionVerdict.rules:type_name -> varve.v1.DecidingRule
+	24, // 28: varve.v1.DirectionVerdict.isolated_by:type_name -> varve.v1.IsolatingSpec
+	26, // 29: varve.v1.DirectionVerdict.facts:type_name -> varve.v1.LearnedAddress
+	23, // 30: varve.v1.DirectionVerdict.passed_by:type_name -> varve.v1.DecidingRule
+	27, // 31: varve.v1.DecidingRule.policy:type_name -> varve.event.v1.PolicyRef
+	27, // 32: varve.v1.IsolatingSpec.policy:type_name -> varve.event.v1.PolicyRef
+	23, // 33: varve.v1.NameVerdict.rules:type_name -> varve.v1.DecidingRule
+	26, // 34: varve.v1.NameVerdict.addresses:type_name -> varve.v1.LearnedAddress
+	1,  // 35: varve.v1.PolicyService.Apply:input_type -> varve.v1.ApplyPolicyRequest
+	7,  // 36: varve.v1.PolicyService.Validate:input_type -> varve.v1.ValidatePolicyRequest
+	10, // 37: varve.v1.PolicyService.List:input_type -> varve.v1.ListPoliciesRequest
+	12, // 38: varve.v1.PolicyService.Get:input_type -> varve.v1.GetPolicyRequest
+	14, // 39: varve.v1.PolicyService.Delete:input_type -> varve.v1.DeletePolicyRequest
+	16, // 40: varve.v1.PolicyService.Verdict:input_type -> varve.v1.VerdictRequest
+	3,  // 41: varve.v1.PolicyService.Apply:output_type -> varve.v1.ApplyPolicyResponse
+	8,  // 42: varve.v1.PolicyService.Validate:output_type -> varve.v1.ValidatePolicyResponse
+	11, // 43: varve.v1.PolicyService.List:output_type -> varve.v1.ListPoliciesResponse
+	13, // 44: varve.v1.PolicyService.Get:output_type -> varve.v1.GetPolicyResponse
+	15, // 45: varve.v1.PolicyService.Delete:output_type -> varve.v1.DeletePolicyResponse
+	18, // 46: varve.v1.PolicyService.Verdict:output_type -> varve.v1.VerdictResponse
+	41, // [41:47] is the sub-list for method output_type
+	35, // [35:41] is the sub-list for method input_type
+	35, // [35:35] is the sub-list for extension type_name
+	35, // [35:35] is the sub-list for extension extendee
+	0,  // [0:35] is the sub-list for field type_name
 }
 
 func init() { file_api_varve_v1_policy_proto_init() }

@@ -9,11 +9,12 @@ import (
 	"github.com/varve-net/varve/api"
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/internal/kit/cli/cmdline"
-	"github.com/varve-net/varve/internal/kit/cli/conclude"
 	"github.com/varve-net/varve/internal/kit/cli/connection"
 	"github.com/varve-net/varve/internal/kit/cli/output"
 	"github.com/varve-net/varve/internal/kit/cli/render"
+	"github.com/varve-net/varve/internal/kit/cli/report"
 	"github.com/varve-net/varve/verdict"
+	"github.com/varve-net/varve/verdict/finding"
 )
 
 func auditBisect(conn *connection.Connection, out *output.Printer) *cobra.Command {
@@ -26,7 +27,7 @@ func auditBisect(conn *connection.Connection, out *output.Printer) *cobra.Comman
 Find the last event that changed whether a connection is allowed, or with --since the
 first one after that moment. The outcome is allowed, denied, or absent: one end did not
 exist. The cause can also be an expired DNS response, for which there is no event. The
-exit code is 1 if nothing changed, and 4 if the last outcome is in doubt.`,
+exit code is that of the last outcome: 0 allowed, 1 denied or absent, 4 undecided.`,
 		Example: `
   varve audit bisect --from web --to db --port 5432
   varve audit bisect --from web --to db --port 5432 --since -24h --all`,
@@ -37,8 +38,9 @@ exit code is 1 if nothing changed, and 4 if the last outcome is in doubt.`,
 			if err != nil {
 				return err
 			}
-			answer := conclude.Answer{No: len(resp.Msg.Flips) == 0, Gaps: resp.Msg.Doubts}
-			return answer.Print(out, resp.Msg, func() { showBisect(out, resp.Msg) })
+			answer := finding.DecodeReport(nil, resp.Msg.Doubts)
+			answer.Broken = resp.Msg.Outcome == "denied" || resp.Msg.Outcome == "absent"
+			return report.Print(out, resp.Msg, answer, func() { showBisect(out, resp.Msg) })
 		}),
 	}
 	addQuestionFlags(conn, cmd, &req.From, &req.To, &req.Port, &about)
@@ -73,7 +75,7 @@ func showBisect(out *output.Printer, r *varvev1.BisectResponse) {
 		if isExpiry(f) {
 			cells = []string{"-", out.Time(f.TimeUnixNs), "-", "the address learned at revision " + cells[0] + " expires"}
 		}
-		before, after := flipWords(out, f)
+		before, after := flipWords(f, func(outcome string) string { return render.Outcome(out, outcome) })
 		g.Add(append(cells, before, after)...)
 	}
 	out.PrintGrid(g, "")

@@ -190,21 +190,9 @@ func (p *diffPrinter) printDiff(diff string) {
 		if i < 2 {
 			fmt.Fprintln(p.out.Stdout, p.out.Colors.Strong.Sprint(human.Printable(line)))
 		} else {
-			fmt.Fprintln(p.out.Stdout, diffLine(p.out, line))
+			fmt.Fprintln(p.out.Stdout, render.DiffLine(p.out, line))
 		}
 	}
-}
-
-// diffLine returns a line of a unified diff in its colour.
-func diffLine(out *output.Printer, line string) string {
-	line = human.Printable(line)
-	switch {
-	case strings.HasPrefix(line, "+"):
-		return out.Colors.Good.Sprint(line)
-	case strings.HasPrefix(line, "-"):
-		return out.Colors.Bad.Sprint(line)
-	}
-	return line
 }
 
 func revisionOrDash(revision uint64) string {

@@ -11,11 +11,11 @@ import (
 	"github.com/varve-net/varve/api"
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/internal/kit/cli/cmdline"
-	"github.com/varve-net/varve/internal/kit/cli/conclude"
 	"github.com/varve-net/varve/internal/kit/cli/connection"
 	"github.com/varve-net/varve/internal/kit/cli/exit"
 	"github.com/varve-net/varve/internal/kit/cli/human"
 	"github.com/varve-net/varve/internal/kit/cli/output"
+	"github.com/varve-net/varve/internal/kit/cli/report"
 	"github.com/varve-net/varve/internal/x/timing"
 	"github.com/varve-net/varve/verdict/finding"
 )
@@ -57,7 +57,8 @@ something breaks. What was broken before --since does not count then.`,
 			if err != nil {
 				return err
 			}
-			return conclude.Answer{Final: len(r.Outages) > 0, Gaps: r.Doubts}.Print(out, r, func() { showOutages(out, r) })
+			answer := finding.Report{Broken: len(r.Outages) > 0, Gaps: finding.DecodeGaps(r.Doubts...)}
+			return report.Print(out, r, answer, func() { showOutages(out, r) })
 		}),
 	}
 	flags := cmd.Flags()
@@ -97,7 +98,7 @@ func awaitOutage(
 }
 
 func showOutages(out *output.Printer, r *varvev1.ListOutagesResponse) {
-	clock := clockOf(out)
+	clock := report.Clock(out)
 	for i, o := range r.Outages {
 		if i == listedOutages && !out.Wide {
 			fmt.Fprintf(out.Stdout, "And %d more; see -o wide.\n", len(r.Outages)-i)
@@ -119,16 +120,7 @@ func showOutages(out *output.Printer, r *varvev1.ListOutagesResponse) {
 }
 
 func showOutage(out *output.Printer, o *varvev1.Outage) {
-	for i, line := range finding.Lines(o.Findings, clockOf(out)) {
-		switch {
-		case i == 0 && o.Open:
-			fmt.Fprintln(out.Stdout, out.Colors.Bad.Sprint(line.Text))
-		case i == 0, line.InBlock:
-			fmt.Fprintln(out.Stdout, line.Text)
-		default:
-			fmt.Fprintln(out.Stdout, "  "+line.Text)
-		}
-	}
+	report.Write(out, out.Stdout, finding.NewReport(finding.Decode(o.Findings...)...))
 	fmt.Fprintf(out.Stdout, "  More:  %s\n", o.Command)
 	if out.Wide {
 		g := output.NewGrid("FROM", "TO", "PORT", "REQUEST", "SINCE", "LAST", "ATTEMPTS").Optional("REQUEST")

@@ -18,12 +18,12 @@ import (
 	"github.com/varve-net/varve/api"
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/internal/kit/cli/cmdline"
-	"github.com/varve-net/varve/internal/kit/cli/conclude"
 	"github.com/varve-net/varve/internal/kit/cli/connection"
 	"github.com/varve-net/varve/internal/kit/cli/exit"
 	"github.com/varve-net/varve/internal/kit/cli/human"
 	"github.com/varve-net/varve/internal/kit/cli/output"
 	"github.com/varve-net/varve/internal/kit/cli/render"
+	"github.com/varve-net/varve/internal/kit/cli/report"
 	"github.com/varve-net/varve/verdict"
 	"github.com/varve-net/varve/verdict/finding"
 )
@@ -40,8 +40,8 @@ Tell whether a connection was allowed, at any revision. The first line says what
 experiences, and since when. Then come the rule that decides or nearly allows it, the
 change with its author, one remedy with its side effects, and what the packets did.
 -o wide has all rules, events, assumptions and remedies. The exit code is 1 if the
-connection was denied, or one end did not exist. It is 0 for "allowed, but failing", and 4
-if varve could not see something that may change the answer.
+connection was denied or failed, or one end did not exist. It is 4 if varve could not see
+something that may change the answer.
 
 varve has tried each remedy in a copy of the state. With --at, it prints one only if that
 also repairs the present. The commands in JSON are those for the moment of --at.
@@ -79,32 +79,22 @@ cluster has followed.`,
 					return fmt.Errorf("--other %s: %w", other, err)
 				}
 			}
+			own := reportOf(resp.Msg)
+			if req.At != "" && out.Format == output.Table {
+				own = withPresentRemedy(cmd.Context(), c, &req, resp.Msg)
+			}
 			show := func() {
-				showWhy(out, resp.Msg, checkRemedy(cmd.Context(), c, &req, resp.Msg))
+				showWhy(out, resp.Msg, own)
 				for _, o := range resp.Msg.Others {
 					showOther(out, o, req.At != "")
 				}
 			}
-			if err := out.Print(resp.Msg, show); err != nil {
-				return err
-			}
-			return conclusionOf(resp.Msg).Exit() // the answer has its doubts among its findings
+			return cmp.Or(out.Print(resp.Msg, show), report.Exit(withOthers(own, resp.Msg.Others)))
 		}),
 	}
 	addQuestionFlags(conn, cmd, &req.From, &req.To, &req.Port, &about)
 	cmd.Flags().StringArrayVar(&others, "other", nil, "CLUSTER=FILE or CLUSTER=CONTEXT: also ask the log of that cluster, repeatable")
 	return cmdline.WithAt(out, out.WithFlag(cmd), &req.At)
-}
-
-func conclusionOf(w *varvev1.WhyResponse) conclude.Answer {
-	answer := conclude.Answer{No: w.Outcome != "allowed", Gaps: w.Doubts}
-	for _, o := range w.Others {
-		other := conclusionOf(o.Why)
-		answer.Gaps = slices.Concat(answer.Gaps, other.Gaps)
-		denies := other.No && len(other.Gaps) == 0
-		answer.Final = answer.Final || !o.Proven || denies
-	}
-	return answer
 }
 
 // queryOtherCluster asks the log of another cluster about the same connection. It names client and server by their
@@ -168,20 +158,25 @@ func showOther(out *output.Printer, o *varvev1.ClusterWhy, isPast bool) {
 		fmt.Fprintf(out.Stdout, "%s: this cluster was told another chain value for revision %d, so this is another log, or somebody changed it\n",
 			out.Colors.Bad.Sprint("not proven"), o.Cluster.Revision)
 	}
-	r := remedy{cluster: o.Cluster.Name}
-	if isPast {
-		r.withheld = &finding.Finding{Kind: finding.AskPresent}
+	r := reportOf(o.Why)
+	switch {
+	case isPast && len(o.Why.Diagnosis.GetCommands()) > 0:
+		r = withRemedy(r, finding.AskPresent)
+	case len(finding.In(r.Findings, finding.Remedy)) > 0:
+		r.Add(finding.InCluster{Name: o.Cluster.Name})
 	}
 	showWhy(out, o.Why, r)
 }
 
-// showWhy prints the short answer. With -o wide it prints all, and then the tables on which that rests.
-func showWhy(out *output.Printer, w *varvev1.WhyResponse, r remedy) {
+// showWhy prints the short answer. With -o wide it prints all findings, and then the tables on which they rest.
+func showWhy(out *output.Printer, w *varvev1.WhyResponse, r finding.Report) {
 	if !out.Wide {
-		showBrief(out, w, r)
+		report.Write(out, out.Stdout, r)
 		return
 	}
-	showAnswer(out, w, r)
+	report.Write(out, out.Stdout, withEvents(r, w))
+	fmt.Fprintf(out.Stdout, "\nAsked: %s -> %s, port %s, at %s\n",
+		partyText(out, w.From), partyText(out, w.To), w.Port, out.RevisionAt(w.Revision, w.TimeUnixNs))
 	fmt.Fprintln(out.Stdout)
 	showBackends(out, w)
 	showSides(out, w)
@@ -221,17 +216,17 @@ func isExpiry(f *varvev1.AuditFlip) bool {
 
 // flipWords returns the results before and after a flip. If the outcome has stayed, they have the reasons too.
 // A denial of one family names it.
-func flipWords(out *output.Printer, f *varvev1.AuditFlip) (before, after string) {
+func flipWords(f *varvev1.AuditFlip, colour func(outcome string) string) (before, after string) {
 	word := func(outcome, reason string) string {
 		switch {
 		case reason == string(verdict.ResultIPv4Denied):
-			return render.Outcome(out, outcome) + " (only IPv4)"
+			return colour(outcome) + " (only IPv4)"
 		case reason == string(verdict.ResultIPv6Denied):
-			return render.Outcome(out, outcome) + " (only IPv6)"
+			return colour(outcome) + " (only IPv6)"
 		case f.Before != f.After || reason == outcome:
-			return render.Outcome(out, outcome)
+			return colour(outcome)
 		}
-		return render.Outcome(out, outcome) + " (" + reason + ")"
+		return colour(outcome) + " (" + reason + ")"
 	}
 	return word(f.Before, f.ReasonBefore), word(f.After, f.Reason)
 }

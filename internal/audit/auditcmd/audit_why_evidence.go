@@ -11,24 +11,6 @@ import (
 // maxBackends limits the rows of the table of backends.
 const maxBackends = 20
 
-// isAlarming reports whether the evidence says something else than the verdict.
-func isAlarming(e *varvev1.AuditEvidence) bool { return e.GetFailing() || e.GetDisagrees() }
-
-// showEvidence prints what has happened to the packets. e may be nil.
-func showEvidence(out *output.Printer, e *varvev1.AuditEvidence) {
-	if e == nil {
-		return
-	}
-	text := human.Printable(e.Text)
-	if isAlarming(e) {
-		text = out.Colors.Warn.Sprint(text)
-	}
-	fmt.Fprintln(out.Stdout, text)
-	for _, change := range e.Changes {
-		fmt.Fprintf(out.Stdout, "Since it last worked: %s\n", eventSentence(out, change))
-	}
-}
-
 // showBackends prints the counts of each server, unless the sentence about all has said the same.
 func showBackends(out *output.Printer, w *varvev1.WhyResponse) {
 	all := w.Evidence.GetBackends()
@@ -56,24 +38,4 @@ func showBackends(out *output.Printer, w *varvev1.WhyResponse) {
 		fmt.Fprintf(out.Stdout, "... and %d more; -o json has all\n", more)
 	}
 	fmt.Fprintln(out.Stdout)
-}
-
-// showEffect prints what else a remedy does.
-func showEffect(out *output.Printer, e *varvev1.AuditEffect) {
-	if e == nil {
-		return
-	}
-	fmt.Fprintln(out.Stdout, e.Text)
-	for _, example := range e.Examples {
-		fmt.Fprintln(out.Stdout, "    "+human.Printable(example))
-	}
-}
-
-// showAllow prints the narrowest policy, so that it can be pasted into a shell.
-func showAllow(out *output.Printer, a *varvev1.AuditAllow) {
-	if a == nil {
-		return
-	}
-	fmt.Fprintf(out.Stdout, "To allow just this connection:\n%s\n", a.Command)
-	showEffect(out, a.Effect)
 }

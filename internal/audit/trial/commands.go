@@ -13,7 +13,7 @@ import (
 type Steps struct {
 	Commands []string
 	// Notes are about the commands, and about what no command changes.
-	Notes []*finding.Finding
+	Notes []finding.Finding
 	// Manual says that the commands alone are not enough.
 	Manual bool
 }
@@ -35,12 +35,12 @@ func (steps *Steps) addEndpoints(s *State) {
 		}
 		if now.ServiceAccount != e.ServiceAccount || !slices.Equal(now.NamedPorts, e.NamedPorts) {
 			steps.Manual = true
-			steps.Notes = append(steps.Notes, &finding.Finding{Kind: finding.CreateAgain, Subject: e.Ref.String()})
+			steps.Notes = append(steps.Notes, finding.CreateAgain{Subject: e.Ref.String()})
 		}
 		if now.AuditMode != e.AuditMode {
 			mode := map[bool]string{true: "Enabled", false: "Disabled"}[e.AuditMode]
 			steps.Commands = append(steps.Commands, fmt.Sprintf("varve endpoint config %s PolicyAuditMode=%s", e.Ref, mode))
-			steps.Notes = append(steps.Notes, &finding.Finding{Kind: finding.OnlyAudited, Subject: e.Ref.String()})
+			steps.Notes = append(steps.Notes, finding.OnlyAudited{Subject: e.Ref.String()})
 		}
 		args := strings.Join(labelArgs(now.Labels, e.Labels), " ")
 		switch {

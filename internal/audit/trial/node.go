@@ -84,11 +84,11 @@ func (steps *Steps) addNodes(s *State) {
 		flags := slices.DeleteFunc(nodeFlags(n), func(flag string) bool { return slices.Contains(have, flag) })
 		if len(flags) > 0 {
 			steps.Manual = true
-			restart := &finding.Finding{Kind: finding.RestartAgent, Nodes: []string{n.Name}, Command: strings.Join(flags, " ")}
+			restart := finding.RestartAgent{Node: n.Name, Flags: strings.Join(flags, " ")}
 			steps.Notes = append(steps.Notes, restart)
 		}
 		if n.AuditMode && !now.AuditMode {
-			steps.Notes = append(steps.Notes, &finding.Finding{Kind: finding.OnlyAudited})
+			steps.Notes = append(steps.Notes, finding.OnlyAudited{})
 		}
 	}
 }

@@ -67,5 +67,5 @@ func (steps *Steps) addSettings(s *State) {
 		names = append(names, "ingressEntity (--ingress-entity-*)")
 	}
 	steps.Manual = true
-	steps.Notes = append(steps.Notes, &finding.Finding{Kind: finding.OldSettings, Wanted: names, Detail: s.View().PolicySettings().String()})
+	steps.Notes = append(steps.Notes, finding.OldSettings{Settings: names, Values: s.View().PolicySettings().String()})
 }

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
 
 	"connectrpc.com/connect"
 	"google.golang.org/protobuf/proto"
@@ -14,12 +13,11 @@ import (
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/internal/flows"
 	"github.com/varve-net/varve/internal/kit/cli/calls"
-	"github.com/varve-net/varve/internal/kit/cli/conclude"
 	"github.com/varve-net/varve/internal/kit/cli/exit"
 	"github.com/varve-net/varve/internal/kit/cli/human"
 	"github.com/varve-net/varve/internal/kit/cli/output"
-	"github.com/varve-net/varve/internal/kit/cli/render"
-	"github.com/varve-net/varve/internal/kit/unseen"
+	"github.com/varve-net/varve/internal/kit/cli/report"
+	"github.com/varve-net/varve/internal/kit/coverage"
 	"github.com/varve-net/varve/internal/sqltable"
 )
 
@@ -52,12 +50,9 @@ func exportTables(ctx context.Context, c *api.Client, out *output.Printer, req *
 	if replaced {
 		fmt.Fprintf(out.Stdout, "They replace the earlier export of cluster %s\n", end.Cluster)
 	}
-	for _, line := range render.CoverageLines(out, end.Coverage) {
-		fmt.Fprintln(out.Stdout, strings.Replace(line, "-o json lists", "the table coverage lists", 1))
-	}
-	answer := conclude.Answer{Gaps: unseen.OfCoverage(end.Coverage)}
-	answer.Write(out.Stdout)
-	return answer.Exit()
+	answer := coverage.Report(end.Coverage)
+	report.Write(out, out.Stdout, answer)
+	return report.Exit(answer)
 }
 
 func exportEvents(ctx context.Context, c *api.Client, bar *output.Bar, req *varvev1.ReadRequest, to *sqltable.Writer) error {

@@ -6,6 +6,7 @@ import (
 
 	"github.com/varve-net/varve/internal/audit"
 	"github.com/varve-net/varve/internal/kit/past"
+	"github.com/varve-net/varve/internal/kit/peerref"
 	"github.com/varve-net/varve/log"
 )
 
@@ -15,7 +16,7 @@ func init() { past.WhyText = whyText }
 func whyText(t *testing.T, p any, at log.Revision, from, to string) string {
 	t.Helper()
 	auditor := &audit.Auditor{Past: p.(audit.Past)}
-	why, err := auditor.Why(t.Context(), audit.Question{From: from, To: to, Port: audit.Port{Protocol: 6, Number: 80}}, at)
+	why, err := auditor.Why(t.Context(), audit.Query{From: named(from), To: named(to), Port: audit.Port{Protocol: 6, Number: 80}}, at)
 	if err != nil {
 		return err.Error()
 	}
@@ -25,4 +26,13 @@ func whyText(t *testing.T, p any, at log.Revision, from, to string) string {
 		t.Fatal(err)
 	}
 	return string(text)
+}
+
+// named parses one end of a query.
+func named(words string) peerref.Name {
+	n, err := peerref.Parse(words)
+	if err != nil {
+		panic(err)
+	}
+	return n
 }

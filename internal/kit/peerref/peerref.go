@@ -46,7 +46,7 @@ func Parse(words string) (Name, error) {
 	node, isNode := strings.CutPrefix(words, nodePrefix)
 	switch {
 	case words == "":
-		return Name{}, errors.New("empty")
+		return Name{}, errors.New("empty; name an endpoint or an address")
 	case isWorkload && !isComplete:
 		return Name{}, fmt.Errorf("%q; give workload:NAME or workload:NAMESPACE/NAME", words)
 	case isWorkload:
@@ -65,6 +65,14 @@ func Parse(words string) (Name, error) {
 
 // OfPod returns the Name of a pod.
 func OfPod(ref fsm.EndpointRef) Name { return Name{Kind: Pod, Ref: ref, words: ref.String()} }
+
+// OfFlow returns the Name of one end of a flow: its pod, or else its address.
+func OfFlow(pod string, addr netip.Addr) Name {
+	if pod == "" {
+		return OfAddress(addr)
+	}
+	return OfPod(fsm.ParseEndpointRef(pod))
+}
 
 // OfWorkload returns the Name of a workload.
 func OfWorkload(ref fsm.EndpointRef) Name {

@@ -11,6 +11,24 @@ import (
 // Pair is a source and a destination.
 type Pair struct{ From, To Name }
 
+// ParsePair reads the two ends of a query.
+func ParsePair(from, to string) (p Pair, err error) {
+	p.From, err = Parse(from)
+	switch {
+	case err != nil:
+		return p, fmt.Errorf("from: %w", err)
+	case p.From.Name != "":
+		return p, fmt.Errorf("from: %q is a DNS name, which cannot open a connection; give an endpoint or an address", from)
+	case p.From.IsService():
+		return p, fmt.Errorf("from: %q is a service, which cannot open a connection; give one of its backends", from)
+	}
+	p.To, err = Parse(to)
+	if err != nil {
+		return p, fmt.Errorf("to: %w", err)
+	}
+	return p, nil
+}
+
 // HasWorkload reports whether one end is a workload.
 func (p Pair) HasWorkload() bool { return p.From.Kind == Workload || p.To.Kind == Workload }
 
@@ -19,7 +37,7 @@ type Choice struct {
 	Pair
 	Answer *verdict.Answer
 	// Notes say whether the other pods have the same result. There are none if there are no others.
-	Notes []*finding.Finding
+	Notes []finding.Finding
 }
 
 // Worst asks about the pods of the workloads in a pair, and chooses the worst answer: a connection works only if it does
@@ -59,20 +77,20 @@ func Worst(view fsm.View, p Pair, ask func(Pair) (*verdict.Answer, error)) (Choi
 		others.Because = other.Answer.Conclusion
 		worst.Notes = append(worst.Notes, worst.about(finding.PodsDiffer), others)
 	case len(worst.Notes) > 0:
-		worst.Notes = append(worst.Notes, &finding.Finding{Kind: finding.PodsAgree})
+		worst.Notes = append(worst.Notes, finding.PodsAgree)
 	}
 	return worst, nil
 }
 
-func (p Pair) about(kind string) *finding.Finding {
-	return &finding.Finding{Kind: kind, Client: p.From.String(), Server: p.To.String()}
+func (p Pair) about(kind finding.Kind[finding.Pair]) finding.Pair {
+	return finding.Pair{Kind: kind, Client: p.From.String(), Server: p.To.String()}
 }
 
-func countOf(n Name, all []member) []*finding.Finding {
+func countOf(n Name, all []member) []finding.Finding {
 	if len(all) == 1 {
 		return nil
 	}
-	return finding.Of(&finding.Finding{Kind: finding.Pods, Subject: n.Ref.String(), Total: uint64(len(all))})
+	return finding.Of(finding.Pods{Subject: n.Ref.String(), Total: uint64(len(all))})
 }
 
 // severity orders answers. A pod that has only not looked up a name says nothing about its workload.

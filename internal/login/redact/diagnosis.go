@@ -26,7 +26,7 @@ func (s sight) allow(w *varvev1.WhyResponse) *varvev1.AuditAllow {
 	a := w.Diagnosis.Allow
 	outside := func(p *varvev1.AuditParty) bool { return p.Endpoint == "" && p.Node == "" && w.Service == nil }
 	ownEnds := (s.owns(w.From.Endpoint) || outside(w.From)) && (s.ownsServer(w) || outside(w.To))
-	needsDNS := w.Name != nil || len(finding.In(w.Findings, finding.Lookup)) > 0 || w.Evidence.GetFailing()
+	needsDNS := w.Name != nil || len(finding.In(finding.Decode(w.Findings...), finding.Lookup)) > 0 || w.Evidence.GetFailing()
 	if a == nil || !ownEnds || needsDNS {
 		return nil
 	}
@@ -47,7 +47,7 @@ func (s sight) allow(w *varvev1.WhyResponse) *varvev1.AuditAllow {
 		for _, f := range e.Changes {
 			if !s.isForeign(f.Client) && !s.isForeign(f.Server) {
 				out.Effect.Changes = append(out.Effect.Changes, f)
-				out.Effect.Examples = append(out.Effect.Examples, finding.Text(f))
+				out.Effect.Examples = append(out.Effect.Examples, finding.Text(finding.Decode(f)...))
 			}
 		}
 	}
@@ -75,9 +75,6 @@ func (s sight) evidence(w *varvev1.WhyResponse, ownClient bool) *varvev1.AuditEv
 		if ownClient || s.owns(b.Name) {
 			out.Backends = append(out.Backends, s.backend(w.Service, b))
 		}
-	}
-	if len(e.Incomplete) > 0 {
-		out.Incomplete = []string{"The flow record of some node lacks a part of that time."}
 	}
 	return out
 }

@@ -29,7 +29,7 @@ func (s sight) event(e *varvev1.AuditEvent, denies bool) *varvev1.AuditEvent {
 	case !e.Kept:
 	case !s.ownsEvent(e) || e.Rejected != "":
 		out.Stream, out.Text = foreignChange(e, denies)
-		out.Act = finding.Text(finding.Act(e.Kind, out.Stream))
+		out.Act = finding.Text(finding.ActOf(e.Kind, out.Stream))
 	default:
 		out.Stream, out.Text = e.Stream, e.Text
 		out.Actor, out.AuthorKind = e.Actor, e.AuthorKind

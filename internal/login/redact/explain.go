@@ -47,9 +47,9 @@ func explainReply(
 		return side.Direction == "egress" && side.Allowed
 	})
 	out.Refusal = s.refusal(e.Refusal, req.From, passedEgress)
-	findings := s.findings(e.Findings, "")
+	findings := finding.Decode(s.findings(e.Findings, "")...)
 	if out.Why == nil && len(finding.In(findings, finding.Failure)) == 0 {
-		findings = append(findings, &finding.Finding{Kind: finding.NoAnswer})
+		findings = append(findings, finding.Drop{Kind: finding.NoAnswer})
 	}
 	audit.ExplainAnswer(out, findings...)
 	if out.Why == nil {
@@ -102,9 +102,9 @@ func (s sight) policy(p *varvev1.PolicySource, denies bool) *varvev1.PolicySourc
 func shortenMarks(policies []*varvev1.PolicySource) {
 	for _, p := range policies {
 		for _, m := range p.Marks {
-			m.Text = finding.Text(&finding.Finding{Kind: finding.MarkDenies})
+			m.Text = finding.Text(finding.Mark{Kind: finding.MarkDenies})
 			if m.Allows {
-				m.Text = finding.Text(&finding.Finding{Kind: finding.MarkAdmits})
+				m.Text = finding.Text(finding.Mark{Kind: finding.MarkAdmits})
 			}
 		}
 	}

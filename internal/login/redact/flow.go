@@ -7,9 +7,10 @@ import (
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/internal/flows"
 	"github.com/varve-net/varve/internal/kit/api/convert"
+	"github.com/varve-net/varve/internal/kit/coverage"
 	"github.com/varve-net/varve/internal/kit/tenant"
-	"github.com/varve-net/varve/internal/kit/unseen"
 	"github.com/varve-net/varve/internal/kit/workload"
+	"github.com/varve-net/varve/verdict/finding"
 )
 
 // narrowObserve lets the nodes skip foreign flows, so that those do not count towards the limit or match a filter.
@@ -24,7 +25,7 @@ func observeReply(l *tenant.Limit, _ *varvev1.ObserveRequest, r *varvev1.Observe
 	case *varvev1.ObserveResponse_Gap:
 		return &varvev1.ObserveResponse{Response: &varvev1.ObserveResponse_Gap{Gap: gap(part.Gap)}}, nil
 	case *varvev1.ObserveResponse_Coverage:
-		return &varvev1.ObserveResponse{Response: &varvev1.ObserveResponse_Coverage{Coverage: coverage(part.Coverage)}}, nil
+		return &varvev1.ObserveResponse{Response: &varvev1.ObserveResponse_Coverage{Coverage: visibleCoverage(part.Coverage)}}, nil
 	case *varvev1.ObserveResponse_Flow:
 		if f := flow(l, part.Flow); f != nil {
 			return &varvev1.ObserveResponse{Response: &varvev1.ObserveResponse_Flow{Flow: f}}, nil
@@ -130,7 +131,7 @@ func gap(g *varvev1.FlowGap) *varvev1.FlowGap {
 	}
 }
 
-func coverage(c *varvev1.Coverage) *varvev1.Coverage {
+func visibleCoverage(c *varvev1.Coverage) *varvev1.Coverage {
 	if c == nil {
 		return nil
 	}
@@ -148,7 +149,7 @@ func coverage(c *varvev1.Coverage) *varvev1.Coverage {
 		})
 	}
 	if c.Doubts != nil {
-		out.Doubts = unseen.OfCoverage(out)
+		out.Doubts = finding.Encode(coverage.Gaps(out)...)
 	}
 	return out
 }

@@ -2,10 +2,12 @@ package redact
 
 import (
 	"cmp"
+	"slices"
+
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/internal/audit"
 	"github.com/varve-net/varve/internal/kit/tenant"
-	"slices"
+	"github.com/varve-net/varve/verdict/finding"
 )
 
 // outagesReply filters the answers. The service has examined only the links that the reader sees, and these name no pods.
@@ -13,8 +15,8 @@ func outagesReply(l *tenant.Limit, _ *varvev1.ListOutagesRequest, r *varvev1.Lis
 	return &varvev1.ListOutagesResponse{
 		Outages:     each(r.Outages, func(o *varvev1.Outage) *varvev1.Outage { return outage(l, o) }),
 		NeverWorked: r.NeverWorked,
-		Coverage:    coverage(r.Coverage),
-		Doubts:      present(l).doubts(r.Doubts, ""),
+		Coverage:    visibleCoverage(r.Coverage),
+		Doubts:      finding.Encode(present(l).gaps(r.Doubts, "")...),
 	}, nil
 }
 

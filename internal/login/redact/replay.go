@@ -88,7 +88,7 @@ func replayReply(l *tenant.Limit, req *varvev1.AuditReplayRequest, r *varvev1.Au
 		Unexplained:     r.Unexplained,
 		TooOld:          r.TooOld,
 		Gaps:            each(r.Gaps, gap),
-		Coverage:        coverage(r.Coverage),
+		Coverage:        visibleCoverage(r.Coverage),
 		Groups:          each(r.Groups, visible),
 		UndecidedGroups: each(r.UndecidedGroups, visible),
 		Plan:            ownPlan(r.Plan),
@@ -101,11 +101,11 @@ func replayReply(l *tenant.Limit, req *varvev1.AuditReplayRequest, r *varvev1.Au
 		out.UndecidedFlows += g.Flows
 		out.UndecidedEvents += g.Events
 	}
-	doubts := slices.DeleteFunc(slices.Clone(r.Doubts), func(f *finding.Finding) bool { return f.Kind == finding.FlowsUndecided })
+	gaps := slices.DeleteFunc(present(l).gaps(r.Doubts, ""), func(g finding.Gap) bool { return g.Kind == finding.FlowsUndecided })
 	if out.UndecidedFlows > 0 {
-		doubts = append(doubts, &finding.Finding{Kind: finding.FlowsUndecided, Count: out.UndecidedFlows})
+		gaps = append(gaps, finding.Gap{Kind: finding.FlowsUndecided, Count: out.UndecidedFlows})
 	}
-	out.Doubts = present(l).doubts(doubts, "")
+	out.Doubts = finding.Encode(gaps...)
 	return out, nil
 }
 

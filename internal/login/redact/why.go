@@ -78,9 +78,9 @@ func why(l *tenant.Limit, w *varvev1.WhyResponse) *varvev1.WhyResponse {
 		Evidence:    s.evidence(w, ownClient),
 		Diagnosis:   s.diagnosis(w),
 	}
-	out.Findings, out.Doubts = s.whyFindings(w.Findings, w.Service.GetName(), w.Reason), s.doubts(w.Doubts, w.Service.GetName())
+	report := s.report(w)
 	if slices.ContainsFunc(w.Diagnosis.GetCauses(), func(e *varvev1.AuditEvent) bool { return !s.ownsEvent(e) }) {
-		out.Findings = append(out.Findings, &finding.Finding{Kind: finding.AskOwner})
+		report.Add(finding.AskOwner)
 	}
 	out.Events = each(w.Events, func(e *varvev1.AuditEvent) *varvev1.AuditEvent {
 		if s.ownsEvent(e) || slices.ContainsFunc(out.Sides, func(side *varvev1.AuditSide) bool { return deniesBy(side, e.Stream) }) {
@@ -94,7 +94,7 @@ func why(l *tenant.Limit, w *varvev1.WhyResponse) *varvev1.WhyResponse {
 	if w.Name != nil && ownClient {
 		out.Name = s.name(w.Name)
 	}
-	audit.CompleteAnswer(out)
+	audit.FillAnswer(out, report)
 	return out
 }
 

@@ -26,7 +26,7 @@ type Change struct {
 	Set     []*policy.Policy
 	Deleted []policy.Ref
 	// Gaps name objects that change in a way that the comparison may not see.
-	Gaps     []*finding.Finding
+	Gaps     []finding.Gap
 	Warnings []string
 
 	sides [2]*Side

@@ -235,7 +235,7 @@ func (s *Side) addService(file string, o input.Object) (err error) {
 }
 
 // undecided returns a doubt for each of the opaque objects that are not the same on both sides.
-func undecided(sides [2]*Side) (doubts []*finding.Finding) {
+func undecided(sides [2]*Side) (doubts []finding.Gap) {
 	names := map[string]bool{}
 	for i, s := range sides {
 		for content, name := range s.opaque {

@@ -103,7 +103,7 @@ func (c *Change) dropRangesWithoutNodes() {
 
 // unusedGroups returns the groups of ranges that change, although no policy refers to them. Without a cluster, the
 // policies that do so may be elsewhere.
-func (c *Change) unusedGroups() (doubts []*finding.Finding) {
+func (c *Change) unusedGroups() (doubts []finding.Gap) {
 	all := slices.Concat(c.Policies[:]...)
 	var unused []string
 	for _, g := range all {

@@ -15,11 +15,11 @@ import (
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/internal/gitops"
 	"github.com/varve-net/varve/internal/kit/cli/cmdline"
-	"github.com/varve-net/varve/internal/kit/cli/conclude"
 	"github.com/varve-net/varve/internal/kit/cli/connection"
 	"github.com/varve-net/varve/internal/kit/cli/exit"
 	"github.com/varve-net/varve/internal/kit/cli/human"
 	"github.com/varve-net/varve/internal/kit/cli/output"
+	"github.com/varve-net/varve/internal/kit/cli/report"
 	"github.com/varve-net/varve/internal/policies/manifests"
 	"github.com/varve-net/varve/internal/policies/policydiff"
 	"github.com/varve-net/varve/internal/x/phrase"
@@ -70,7 +70,7 @@ refused, 3 the cluster cannot be asked, 4 none changes, but the node may lack ch
 				message, code := exit.Explain(cmd.Context(), err)
 				return &exit.Error{Code: max(code, exit.Usage), Err: errors.New(message)} // 1 means only that something changes
 			}
-			return d.answer().Exit()
+			return report.Exit(d.report())
 		},
 	}
 	files.AddTo(cmd)
@@ -80,16 +80,16 @@ refused, 3 the cluster cannot be asked, 4 none changes, but the node may lack ch
 	return out.WithFlag(cmd, formatMarkdown)
 }
 
-// answer returns what the diff says. No doubt changes that an object differs.
-func (d *folderDiff) answer() conclude.Answer {
-	if d.connections == nil {
-		return conclude.Answer{Gaps: d.plan.Doubts}
+// report returns what the diff says. No gap changes that an object differs.
+func (d *folderDiff) report() finding.Report {
+	r := finding.Report{Broken: d.connections != nil}
+	if d.connections == nil || d.connections.replay == nil { // a replay has the gaps of the plan too
+		r.Gaps = finding.DecodeGaps(d.plan.Doubts...)
 	}
-	doubts := d.connections.answer().Gaps
-	if d.connections.replay == nil { // a replay has the doubts of the plan too
-		doubts = slices.Concat(d.plan.Doubts, doubts)
+	if d.connections != nil {
+		r.Gaps = append(r.Gaps, d.connections.report().Gaps...)
 	}
-	return conclude.Answer{Final: true, Gaps: doubts}
+	return r
 }
 
 func diffFolder(ctx context.Context, conn *connection.Connection, f *gitops.Folder, o diffOptions) (*folderDiff, error) {
@@ -133,7 +133,7 @@ func diffFolder(ctx context.Context, conn *connection.Connection, f *gitops.Fold
 }
 
 // beyondPolicy names the changes that can open or close connections whatever policies say, such as new source ranges.
-func beyondPolicy(changed []*varvev1.AppliedObject) []*finding.Finding {
+func beyondPolicy(changed []*varvev1.AppliedObject) []finding.Gap {
 	var streams []string
 	for _, o := range changed {
 		if kind, _, _ := strings.Cut(o.Stream, "/"); kind != "policy" && kind != "namespace" && kind != "node" {
@@ -144,7 +144,7 @@ func beyondPolicy(changed []*varvev1.AppliedObject) []*finding.Finding {
 		return nil
 	}
 	const why = "may change which clients reach a Service; the rows cover only policies, so review the manifests"
-	return finding.Of(policydiff.CoverageGap(phrase.List(streams, diffNames), why))
+	return []finding.Gap{policydiff.CoverageGap(phrase.List(streams, diffNames), why)}
 }
 
 func (d *folderDiff) print(out *output.Printer) error {
@@ -166,7 +166,7 @@ func (d *folderDiff) print(out *output.Printer) error {
 		return d.printJSON(out)
 	}
 	if d.connections == nil || d.connections.replay == nil {
-		conclude.Answer{Gaps: d.plan.Doubts}.Write(out.Stdout)
+		report.Write(out, out.Stdout, finding.DecodeReport(nil, d.plan.Doubts))
 	}
 	if d.connections == nil {
 		return nil
@@ -235,7 +235,7 @@ func (d *folderDiff) printJSON(out *output.Printer) (err error) {
 		Connections json.RawMessage   `json:"connections"`
 		Doubts      []json.RawMessage `json:"doubts"`
 	}{Differs: d.connections != nil, Set: d.plan.Set, Unmanaged: d.plan.Unmanaged}
-	doc.Doubts, err = d.answer().JSON()
+	doc.Doubts, err = report.GapsJSON(d.report())
 	if err != nil {
 		return err
 	}

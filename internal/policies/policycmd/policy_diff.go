@@ -21,11 +21,11 @@ import (
 	"github.com/varve-net/varve/internal/gitops"
 	"github.com/varve-net/varve/internal/kit/cli/calls"
 	"github.com/varve-net/varve/internal/kit/cli/cmdline"
-	"github.com/varve-net/varve/internal/kit/cli/conclude"
 	"github.com/varve-net/varve/internal/kit/cli/connection"
 	"github.com/varve-net/varve/internal/kit/cli/exit"
 	"github.com/varve-net/varve/internal/kit/cli/human"
 	"github.com/varve-net/varve/internal/kit/cli/output"
+	"github.com/varve-net/varve/internal/kit/cli/report"
 	"github.com/varve-net/varve/internal/kit/past"
 	"github.com/varve-net/varve/internal/policies/manifests"
 	"github.com/varve-net/varve/internal/policies/policydiff"
@@ -64,8 +64,8 @@ as shop/{app=web} takes their place. With --cluster, --socket, --server, --conte
 connections would have been cut. With --at, they are laid over the cluster of that moment,
 and no flows are tested.
 
-Exit codes: 0 no connection of TCP, UDP, SCTP or ICMP changes, 1 one does or may, 2 the input is invalid,
-3 the cluster cannot be asked, 4 a node does not answer, or flows are gone and no other flow would change.`,
+Exit codes: 0 no connection changes, 1 one does, 2 the input is invalid, 3 the cluster
+cannot be asked, 4 none is known to change, but varve could not judge or see everything.`,
 		Example: `
   varve policy diff old.yaml new.yaml
   varve policy diff main HEAD -o markdown
@@ -94,9 +94,9 @@ Exit codes: 0 no connection of TCP, UDP, SCTP or ICMP changes, 1 one does or may
 				o.sides[i].ChartsFlags = "--old-charts DIR --new-charts DIR, with a folder for each side"
 				o.sides[i].ChartsShared = filepath.Clean(o.sides[0].Charts) == filepath.Clean(o.sides[1].Charts)
 			}
-			report, err := diff(cmd.Context(), conn, [2]string(args), o)
+			r, err := diff(cmd.Context(), conn, [2]string(args), o)
 			if err == nil {
-				err = printDiff(out, report)
+				err = printDiff(out, r)
 			}
 			if err != nil {
 				// Here the exit code 1 means only that something changes.
@@ -106,10 +106,10 @@ Exit codes: 0 no connection of TCP, UDP, SCTP or ICMP changes, 1 one does or may
 				}
 				return &exit.Error{Code: code, Err: errors.New(message)}
 			}
-			if report.invalid != nil {
-				return exit.Usagef("%w", report.invalid)
+			if r.invalid != nil {
+				return exit.Usagef("%w", r.invalid)
 			}
-			return report.answer().Exit()
+			return report.Exit(r.report())
 		},
 	}
 	flags := cmd.Flags()
@@ -190,19 +190,19 @@ func diff(ctx context.Context, conn *connection.Connection, names [2]string, o d
 		err = replayChange(ctx, conn, r, cluster, o.since)
 	}
 	isLive := o.useCluster && o.at == "" && conn.Past() == nil
-	if err == nil && isLive && r.replay == nil { // a replay would have this doubt
+	if err == nil && isLive && r.replay == nil { // a replay would have this gap
 		r.flows.Gaps, err = staleLog(ctx, conn.Client())
 	}
 	return r, err
 }
 
-// staleLog returns a doubt if the node that has given the cluster's state cannot catch up with its leader.
-func staleLog(ctx context.Context, c *api.Client) ([]*finding.Finding, error) {
+// staleLog returns a gap if the node that has given the cluster's state cannot catch up with its leader.
+func staleLog(ctx context.Context, c *api.Client) ([]finding.Gap, error) {
 	_, err := c.Namespaces.List(ctx, calls.BeforeChange(new(varvev1.ListNamespacesRequest)))
 	if connect.CodeOf(err) != connect.CodeUnavailable {
 		return nil, err
 	}
-	return finding.Doubts(&finding.Finding{Kind: finding.StaleLog}), nil
+	return []finding.Gap{{Kind: finding.StaleLog}}, nil
 }
 
 // usualEnforcement returns the mode that all nodes have, or else the default.
@@ -288,9 +288,9 @@ func (r *diffReport) askReplay(ctx context.Context, conn *connection.Connection,
 		return fmt.Errorf("recorded flows (--no-flows leaves them out): %w", err)
 	}
 	r.replay = resp.Msg
-	r.flows = conclude.Replay(r.replay)
+	r.flows = report.OfReplay(r.replay)
 	if len(r.Changes)+len(r.undecided()) == 0 { // the rules have the same meaning for each flow that was not seen
-		r.flows.Gaps = slices.DeleteFunc(slices.Clone(r.flows.Gaps), func(f *finding.Finding) bool {
+		r.flows.Gaps = slices.DeleteFunc(slices.Clone(r.flows.Gaps), func(f finding.Gap) bool {
 			return f.Kind == finding.NothingRecorded || f.Kind == finding.OpenUnknown
 		})
 	}

@@ -159,9 +159,10 @@ func (r *diffReport) effectOf(c policydiff.Change) string {
 func (r *diffReport) takeUndecided(other *diffReport) {
 	have := map[string]bool{}
 	for _, f := range r.undecided() {
-		have[f.Text] = true
+		have[finding.Text(f)] = true
 	}
-	r.change.Gaps = append(r.change.Gaps, slices.DeleteFunc(other.undecided(), func(f *finding.Finding) bool { return have[f.Text] })...)
+	isKnown := func(g finding.Gap) bool { return have[finding.Text(g)] }
+	r.change.Gaps = append(r.change.Gaps, slices.DeleteFunc(other.undecided(), isKnown)...)
 	other.change.Gaps, other.Gaps = nil, nil
 }
 

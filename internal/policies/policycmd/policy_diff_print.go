@@ -113,7 +113,7 @@ func diffMarkdown(out *output.Printer, r *diffReport, limits diffLimits) string 
 	}
 	const remedy = "To see all, run the same command with `-o wide` in place of `-o markdown`."
 	head := "### Network policy\n\n"
-	if r.flows.Has(finding.NodeSilent, finding.FlowsGone) {
+	if finding.Has(r.flows.Gaps, finding.NodeSilent, finding.FlowsGone) {
 		head += "**Incomplete:** the flows of some nodes are missing.\n\n"
 	}
 	switch {

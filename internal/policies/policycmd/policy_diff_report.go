@@ -7,10 +7,9 @@ import (
 	"strings"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
-	"github.com/varve-net/varve/internal/kit/cli/conclude"
 	"github.com/varve-net/varve/internal/kit/cli/human"
 	"github.com/varve-net/varve/internal/kit/cli/output"
-	"github.com/varve-net/varve/internal/kit/cli/render"
+	"github.com/varve-net/varve/internal/kit/cli/report"
 	"github.com/varve-net/varve/internal/policies/manifests"
 	"github.com/varve-net/varve/internal/policies/policydiff"
 	"github.com/varve-net/varve/internal/x/pbjson"
@@ -28,19 +27,31 @@ type diffReport struct {
 	notAlone    bool                         // other reports have other parties
 	invalid     error                        // about policies that the new side brings
 	replay      *varvev1.AuditReplayResponse // nil if no flows were tested
-	flows       conclude.Answer              // of that replay
+	flows       finding.Report               // of that replay
 	reserved    int                          // bytes of a comment that another text takes
 }
 
-func (r *diffReport) differs() bool {
-	mayDiffer := len(r.undecided()) > 0 || r.flows.Has(finding.FlowsUndecided, finding.NotRecorded, finding.FlowsGone, finding.Unjudged)
-	return mayDiffer || len(r.Changes)+len(r.replay.GetGroups()) > 0 || slices.ContainsFunc(r.others, (*diffReport).differs)
+// changes reports whether a connection is known to open or close, in any environment.
+func (r *diffReport) changes() bool {
+	count := len(r.Changes) + len(r.PortlessOpened) + len(r.PortlessClosed) + len(r.replay.GetGroups())
+	return count > 0 || slices.ContainsFunc(r.others, (*diffReport).changes)
 }
 
-// answer returns what the report says. A change that may have an effect counts as one, so only what nodes lack gives the exit code 4.
-func (r *diffReport) answer() conclude.Answer {
-	lacksFlows := r.flows.Has(finding.NodeSilent, finding.FlowsGone)
-	return conclude.Answer{Final: r.flows.Final || (r.differs() && !lacksFlows), Gaps: slices.Concat(r.undecided(), r.flows.Gaps)}
+// differs reports whether a connection opens or closes, or may.
+func (r *diffReport) differs() bool {
+	hidesFlows := finding.Has(r.flows.Gaps, finding.FlowsUndecided, finding.NotRecorded, finding.FlowsGone, finding.Unjudged)
+	mayDiffer := hidesFlows || len(r.undecided()) > 0
+	return mayDiffer || r.changes() || slices.ContainsFunc(r.others, (*diffReport).differs)
+}
+
+// report returns what the diff says of all environments.
+func (r *diffReport) report() finding.Report {
+	out := finding.Report{Broken: r.changes()}
+	for _, one := range r.all() {
+		out.Gaps = append(out.Gaps, one.undecided()...)
+	}
+	out.Gaps = append(out.Gaps, r.flows.Gaps...)
+	return out
 }
 
 // changeOf says what happens to a party itself; "" if nothing does.
@@ -74,8 +85,8 @@ func (r *diffReport) count(kind policydiff.PeerKind) (n int) {
 	return n
 }
 
-// undecided returns the doubts about objects and rules that may change something.
-func (r *diffReport) undecided() []*finding.Finding { return slices.Concat(r.change.Gaps, r.Gaps) }
+// undecided returns the gaps about objects and rules that may change something.
+func (r *diffReport) undecided() []finding.Gap { return slices.Concat(r.change.Gaps, r.Gaps) }
 
 // diffSection is a table of the report. Its title and header are ours; its cells may have users' text.
 type diffSection struct {
@@ -152,7 +163,7 @@ func ownSections(out *output.Printer, r *diffReport, limits diffLimits) (section
 		sections = append(sections, s)
 	}
 	undecided := diffSection{title: "Changes that varve cannot judge in full", header: []string{"OBJECT"}}
-	if slices.ContainsFunc(r.undecided(), func(f *finding.Finding) bool { return f.Detail != "" }) {
+	if slices.ContainsFunc(r.undecided(), func(f finding.Gap) bool { return f.Detail != "" }) {
 		undecided.header = append(undecided.header, "WHY")
 	}
 	for _, f := range r.undecided() {
@@ -173,7 +184,7 @@ func ownSections(out *output.Printer, r *diffReport, limits diffLimits) (section
 	}
 	open := diffSection{title: "Real connections that are undecided", header: []string{"FROM", "TO", "PORT", "NOT RECORDED", "RULES"}}
 	for _, g := range r.replay.GetUndecidedGroups() {
-		if g.Flows > 0 { // the doubts have the others
+		if g.Flows > 0 { // the gaps have the others
 			open.rows = append(open.rows, []string{g.From, g.To, g.Port, strings.Join(g.Missing, ", "), human.OrDash(g.Because)})
 		}
 	}
@@ -222,9 +233,9 @@ func diffFooter(out *output.Printer, r *diffReport, maxNames int) (lines []strin
 		if n := p.Unexplained + p.TooOld; n > 0 {
 			tested += fmt.Sprintf(" %s could not be compared.", human.Plural(int(n), "event"))
 		}
-		lines = append(append(lines, tested), render.CoverageLines(out, p.Coverage)...)
+		lines = append(lines, tested)
 	}
-	return append(lines, r.flows.Lines()...)
+	return append(lines, report.Lines(out, r.flows)...)
 }
 
 // portless returns the pods of all environments for which protocols without ports open, and those for which they close.
@@ -251,6 +262,9 @@ func (r *diffReport) portlessLines(maxNames int) (lines []string) {
 func (r *diffReport) headline() string {
 	if len(r.flows.Gaps) > 0 {
 		return "The manifests open and close no connection, but the test of recorded flows is incomplete."
+	}
+	if r.changes() {
+		return "No connection with a port opens or closes, but other protocols do."
 	}
 	return "No connection opens or closes."
 }
@@ -322,7 +336,7 @@ func (r *diffReport) json() (_ []byte, err error) {
 	for _, f := range r.undecided() {
 		doc.Undecided = append(doc.Undecided, strings.TrimSuffix(f.Name+": "+f.Detail, ": "))
 	}
-	doc.Doubts, err = r.answer().JSON()
+	doc.Doubts, err = report.GapsJSON(r.report())
 	if err != nil {
 		return nil, err
 	}

@@ -11,11 +11,12 @@ import (
 	"github.com/varve-net/varve/api"
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/internal/kit/cli/cmdline"
-	"github.com/varve-net/varve/internal/kit/cli/conclude"
 	"github.com/varve-net/varve/internal/kit/cli/connection"
 	"github.com/varve-net/varve/internal/kit/cli/namespaced"
 	"github.com/varve-net/varve/internal/kit/cli/output"
-	"github.com/varve-net/varve/internal/kit/cli/render"
+	"github.com/varve-net/varve/internal/kit/cli/report"
+	"github.com/varve-net/varve/internal/kit/coverage"
+	"github.com/varve-net/varve/verdict/finding"
 )
 
 func policySuggest(conn *connection.Connection, out *output.Printer) *cobra.Command {
@@ -52,10 +53,9 @@ gone, or none is recorded: then the policies may lack connections.`,
 			for _, warning := range r.Msg.Warnings {
 				out.Warn(warning)
 			}
-			fmt.Fprintln(out.Stderr, strings.Join(render.CoverageLines(out, r.Msg.Coverage), "\n"))
-			answer := conclude.Answer{Gaps: r.Msg.Doubts}
-			answer.Write(out.Stderr)
-			return answer.Exit()
+			answer := finding.Report{Findings: coverage.Findings(r.Msg.Coverage), Gaps: finding.DecodeGaps(r.Msg.Doubts...)}
+			report.Write(out, out.Stderr, answer)
+			return report.Exit(answer)
 		}),
 	}
 	flags := cmd.Flags()

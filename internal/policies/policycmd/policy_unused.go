@@ -8,14 +8,15 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/varve-net/varve/api"
+	"github.com/varve-net/varve/api/findingpb"
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/internal/kit/cli/cmdline"
-	"github.com/varve-net/varve/internal/kit/cli/conclude"
 	"github.com/varve-net/varve/internal/kit/cli/connection"
 	"github.com/varve-net/varve/internal/kit/cli/human"
 	"github.com/varve-net/varve/internal/kit/cli/namespaced"
 	"github.com/varve-net/varve/internal/kit/cli/output"
-	"github.com/varve-net/varve/internal/kit/cli/render"
+	"github.com/varve-net/varve/internal/kit/cli/report"
+	"github.com/varve-net/varve/internal/kit/coverage"
 	"github.com/varve-net/varve/verdict/finding"
 )
 
@@ -47,9 +48,14 @@ change the list, such as the flows of a node. With --log no agent is needed.`),
 				return err
 			}
 			r := resp.Msg
-			err = conclude.Answer{No: len(r.Rules) > 0, Gaps: r.Doubts}.Print(out, r, func() { showUnused(out, r) })
+			answer := finding.DecodeReport(nil, r.Doubts)
+			answer.Broken = len(r.Rules) > 0 && len(r.Doubts) == 0 // a gap may hide the use of a rule
+			if r.Coverage != nil {
+				answer.Findings = coverage.Findings(r.Coverage)
+			}
+			err = report.Print(out, r, answer, func() { showUnused(out, r) })
 			for _, w := range r.Warnings {
-				if !slices.ContainsFunc(r.Doubts, func(f *finding.Finding) bool { return f.Text == w }) {
+				if !slices.ContainsFunc(r.Doubts, func(f *findingpb.Finding) bool { return f.Text == w }) {
 					out.Warn(w)
 				}
 			}
@@ -85,5 +91,5 @@ func showUnused(out *output.Printer, r *varvev1.UnusedRulesResponse) {
 	default:
 		fmt.Fprintln(out.Stdout, out.Colors.Good.Sprint("No rule is unused."))
 	}
-	fmt.Fprintln(out.Stdout, "\n"+strings.Join(render.CoverageLines(out, r.Coverage), "\n"))
+	fmt.Fprintln(out.Stdout)
 }

@@ -1,7 +1,9 @@
 package policycmd
 
 import (
+	"cmp"
 	"fmt"
+	"slices"
 	"strings"
 
 	"connectrpc.com/connect"
@@ -11,12 +13,13 @@ import (
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/internal/kit/cli/cmdline"
 	"github.com/varve-net/varve/internal/kit/cli/complete"
-	"github.com/varve-net/varve/internal/kit/cli/conclude"
 	"github.com/varve-net/varve/internal/kit/cli/connection"
 	"github.com/varve-net/varve/internal/kit/cli/output"
 	"github.com/varve-net/varve/internal/kit/cli/render"
+	"github.com/varve-net/varve/internal/kit/cli/report"
 	"github.com/varve-net/varve/policy"
 	"github.com/varve-net/varve/verdict"
+	"github.com/varve-net/varve/verdict/finding"
 )
 
 func policyVerdict(conn *connection.Connection, out *output.Printer) *cobra.Command {
@@ -63,10 +66,8 @@ denied if it reaches no backend, or if the DNS query for a name is refused.`,
 			if err != nil {
 				return err
 			}
-			if err := out.Print(resp.Msg, func() { showVerdict(out, resp.Msg) }); err != nil {
-				return err
-			}
-			return conclude.Answer{No: !resp.Msg.Allowed, Gaps: resp.Msg.Doubts}.Exit() // the caveat has their sentences
+			answer := verdictReport(resp.Msg)
+			return cmp.Or(out.Print(resp.Msg, func() { showVerdict(out, resp.Msg, answer) }), report.Exit(answer))
 		}),
 	}
 	flags := cmd.Flags()
@@ -85,7 +86,21 @@ denied if it reaches no backend, or if the DNS query for a name is refused.`,
 	return cmdline.WithAt(out, out.WithFlag(cmd), &req.At)
 }
 
-func showVerdict(out *output.Printer, v *varvev1.VerdictResponse) {
+// verdictReport leaves out the conclusion if the table of directions says it all.
+func verdictReport(v *varvev1.VerdictResponse) finding.Report {
+	r := finding.DecodeReport(v.Findings, v.Doubts)
+	r.Broken = !v.Allowed && len(r.Gaps) == 0
+	if len(v.Findings) == 0 { // an agent of the last release sends only the sentences
+		r.Findings = finding.Of(finding.Quote(finding.Verdict, v.Explanation), finding.Quote(finding.Caveat, v.Caveat))
+	}
+	inTable := []verdict.Result{verdict.ResultAllowed, verdict.ResultAudited, verdict.ResultPolicy, verdict.ResultRequestRefused}
+	if slices.Contains(inTable, verdict.Result(v.Reason)) {
+		r.Findings = finding.Without(r.Findings, finding.Verdict)
+	}
+	return r
+}
+
+func showVerdict(out *output.Printer, v *varvev1.VerdictResponse, r finding.Report) {
 	outcome := "denied"
 	switch {
 	case len(v.Doubts) > 0:
@@ -98,7 +113,9 @@ func showVerdict(out *output.Printer, v *varvev1.VerdictResponse) {
 	fmt.Fprintf(out.Stdout, "%s  %s -> %s, port %s, at %s\n\n",
 		render.Outcome(out, outcome), verdictParty(out, v.From), verdictParty(out, v.To), v.Port,
 		out.RevisionAt(v.Revision, v.At.GetTimeUnixNs()))
-	render.ShowExplanation(out, v.Reason, v.Explanation, v.Caveat)
+	if report.WriteAll(out, r) {
+		fmt.Fprintln(out.Stdout)
+	}
 	if v.Egress.Reason == string(verdict.NotEvaluated) {
 		return
 	}

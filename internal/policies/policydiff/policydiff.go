@@ -156,7 +156,7 @@ type Result struct {
 	Peers   []Peer
 	Changes []Change // by kind; then those with the most parties first
 	// Gaps name each changed rule that has no change, and may still have an effect.
-	Gaps []*finding.Finding
+	Gaps []finding.Gap
 	// Refused has the changed rules that have no effect because the other end refuses all their connections.
 	Refused []string
 	// PortlessOpened and PortlessClosed name the pods that the last policy stops, or the first one begins, to select.
@@ -165,8 +165,8 @@ type Result struct {
 }
 
 // CoverageGap returns the doubt that the effect of a file, an object or a rule is not known. why may be empty.
-func CoverageGap(name, why string) *finding.Finding {
-	return finding.Doubts(&finding.Finding{Kind: finding.Unread, Name: name, Detail: why})[0]
+func CoverageGap(name, why string) finding.Gap {
+	return finding.Gap{Kind: finding.Unread, Name: name, Detail: why}
 }
 
 // Compare finds the changes. If there are none, and nothing is undecided, the changed rules have no effect on any pod.
@@ -185,7 +185,7 @@ func Compare(in Input) (*Result, error) {
 }
 
 // result finds the changes between all parties of a comparison, and adds those of some probes.
-func (s *standIns) result(c *comparison, probes []*probe, undecided []*finding.Finding) (*Result, error) {
+func (s *standIns) result(c *comparison, probes []*probe, undecided []finding.Gap) (*Result, error) {
 	for _, profile := range c.profiles {
 		c.classified(profile.members[0])
 	}

@@ -97,7 +97,7 @@ type conditionalRow struct {
 
 // account gives each statement a row, or a conditional one, or an entry in undecided, unless it has no effect. It tries
 // the parties of c first, and then witnesses. It adds those that have rows to s.used.
-func (s *standIns) account(c *comparison) (probes []*probe, undecided []*finding.Finding, err error) {
+func (s *standIns) account(c *comparison) (probes []*probe, undecided []finding.Gap, err error) {
 	var questions []*question
 	rules, all := s.rules(), table[string, Peer]{numbers: maps.Clone(s.used.numbers), values: slices.Clone(s.used.values)}
 	index, known := newRuleIndex(rules), &probe{standIns: s, parties: c.parties, comparisons: map[assumedAt]*comparison{{}: c}}
@@ -132,8 +132,8 @@ func (s *standIns) account(c *comparison) (probes []*probe, undecided []*finding
 			err = cmp.Or(err, c.err)
 		}
 	}
-	slices.SortFunc(undecided, func(a, b *finding.Finding) int { return cmp.Compare(a.Text, b.Text) })
-	return probes, slices.CompactFunc(undecided, func(a, b *finding.Finding) bool { return a.Text == b.Text }), err
+	slices.SortFunc(undecided, func(a, b finding.Gap) int { return cmp.Compare(finding.Text(a), finding.Text(b)) })
+	return probes, slices.CompactFunc(undecided, func(a, b finding.Gap) bool { return finding.Text(a) == finding.Text(b) }), err
 }
 
 func (p *probe) assuming(a assumption, d policy.Direction) *comparison {

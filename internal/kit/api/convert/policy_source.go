@@ -91,8 +91,8 @@ func DecidingSources(view fsm.View, a *verdict.Answer) []*Source {
 	return all.list
 }
 
-func markText(kind string, p verdict.Party) string {
-	return finding.Text(&finding.Finding{Kind: kind, Subject: p.String()})
+func markText(kind finding.Kind[finding.Mark], p verdict.Party) string {
+	return finding.Text(finding.Mark{Kind: kind, Subject: p.String()})
 }
 
 type sources struct{ list []*Source }

@@ -14,6 +14,7 @@ import (
 	"github.com/varve-net/varve/policy"
 	"github.com/varve-net/varve/projections"
 	"github.com/varve-net/varve/verdict"
+	"github.com/varve-net/varve/verdict/finding"
 )
 
 // ServiceVerdict converts the part of an answer that is about a service; nil if there is none.
@@ -33,7 +34,7 @@ func ServiceVerdict(a *verdict.Answer) *varvev1.VerdictService {
 			Address:     netip.AddrPortFrom(b.To.Addr, b.Port).String(),
 			Allowed:     b.Allowed(),
 			Reason:      string(b.Result),
-			Explanation: b.Text,
+			Explanation: finding.Text(b.Conclusion...),
 		}
 		if b.To.Endpoint != nil {
 			backend.Name = b.To.Endpoint.Ref.String()

@@ -1,7 +1,6 @@
 package states
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 
@@ -16,7 +15,7 @@ import (
 	"github.com/varve-net/varve/verdict/finding"
 )
 
-func (r *Reader) notInForce(a *verdict.Answer, askedNS int64) *finding.Finding {
+func (r *Reader) notInForce(a *verdict.Answer, askedNS int64) []finding.Gap {
 	if r.NotEnforced == nil {
 		return nil
 	}
@@ -24,11 +23,11 @@ func (r *Reader) notInForce(a *verdict.Answer, askedNS int64) *finding.Finding {
 }
 
 // nodesWords returns nil for "".
-func nodesWords(text string) *finding.Finding {
+func nodesWords(text string) []finding.Gap {
 	if text == "" {
 		return nil
 	}
-	return &finding.Finding{Kind: finding.NotInForce, Detail: text}
+	return []finding.Gap{{Kind: finding.NotInForce, Detail: text}}
 }
 
 func (r *Reader) isRecorder() bool { return r.Node == recorded.Node }
@@ -40,7 +39,7 @@ func (r *Reader) QualifyAbsence(ctx context.Context, absent error, at past.Momen
 		why = MissedObjects(ctx, r.Past, at.Revision, at.AskedNS)
 	}
 	if view, err := r.Past.View(ctx, at.Revision); err == nil { // the question has read it before
-		why = cmp.Or(why, LackingObjects(ctx, r.Past, view, ends.From.Ref, ends.To.Ref, fsm.EndpointRef(ends.To.Service)))
+		why = append(why, LackingObjects(ctx, r.Past, view, ends.From.Ref, ends.To.Ref, fsm.EndpointRef(ends.To.Service))...)
 	}
 	if why == nil { // the log may not have this node's note yet
 		here := verdict.Question{From: verdict.Party{Node: &fsm.Node{Name: r.Node}}}
@@ -50,9 +49,9 @@ func (r *Reader) QualifyAbsence(ctx context.Context, absent error, at past.Momen
 		return absent
 	}
 	if access.LimitFrom(ctx) != nil {
-		why.Detail = "" // a node's words may name any object
+		why[0].Detail = "" // a node's words may name any object
 	}
-	return fmt.Errorf("%w. %s", absent, finding.Text(why))
+	return fmt.Errorf("%w. %s", absent, finding.Text(why[0]))
 }
 
 // WithBackends is [Reader.At], but the current state has the backends that this node uses, also if the log lacks them.
@@ -68,11 +67,11 @@ func (r *Reader) WithBackends(ctx context.Context, at string) (*State, error) {
 	return c, nil
 }
 
-// Lockdown returns a finding if a lockdown on this node dropped the connection at that time, else nil. For a service,
+// Lockdown reports whether a lockdown on this node dropped the connection at that time. For a service,
 // one locked backend is enough, as one denied backend is.
-func (r *Reader) Lockdown(view fsm.View, a *verdict.Answer, askedNS int64) *finding.Finding {
+func (r *Reader) Lockdown(view fsm.View, a *verdict.Answer, askedNS int64) (none finding.Lockdown, _ bool) {
 	if r.LockedDown == nil {
-		return nil
+		return none, false
 	}
 	answers := []*verdict.Answer{a}
 	if a.Service != nil {
@@ -84,11 +83,11 @@ func (r *Reader) Lockdown(view fsm.View, a *verdict.Answer, askedNS int64) *find
 		}
 		for i, e := range [...]*fsm.Endpoint{policy.Egress: each.From.Endpoint, policy.Ingress: each.To.Endpoint} {
 			if direction := policy.Direction(i); e != nil && !inAuditMode(view, e) && r.LockedDown(e, direction, a.Revision, askedNS) {
-				return &finding.Finding{Kind: finding.Lockdown, Direction: direction.String(), Subject: e.Ref.String(), Nodes: []string{e.Node}}
+				return finding.Lockdown{Direction: direction.String(), Subject: e.Ref.String(), Node: e.Node}, true
 			}
 		}
 	}
-	return nil
+	return none, false
 }
 
 func inAuditMode(view fsm.View, e *fsm.Endpoint) bool {

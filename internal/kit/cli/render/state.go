@@ -94,3 +94,15 @@ func RuleCount(specs []*eventpb.PolicySpec) int {
 	}
 	return n
 }
+
+// DiffLine returns a line of a unified diff in its colour.
+func DiffLine(out *output.Printer, line string) string {
+	line = human.Printable(line)
+	switch {
+	case strings.HasPrefix(line, "+"):
+		return out.Colors.Good.Sprint(line)
+	case strings.HasPrefix(line, "-"):
+		return out.Colors.Bad.Sprint(line)
+	}
+	return line
+}

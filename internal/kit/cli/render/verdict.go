@@ -50,21 +50,6 @@ func RuleList(rules []string, revisions []uint64) string {
 	return fmt.Sprintf("%s (revision %s)", out, strings.Join(parts, ", "))
 }
 
-// ShowExplanation prints the reason for a result, unless the table of directions says it all.
-func ShowExplanation(out *output.Printer, reason, explanation, caveat string) {
-	var lines []string
-	if !slices.Contains([]verdict.Result{"", verdict.ResultAllowed, verdict.ResultAudited, verdict.ResultPolicy, verdict.ResultRequestRefused},
-		verdict.Result(reason)) {
-		lines = append(lines, explanation)
-	}
-	if caveat != "" {
-		lines = append(lines, caveat)
-	}
-	if len(lines) > 0 {
-		fmt.Fprintf(out.Stdout, "%s\n\n", strings.Join(lines, "\n"))
-	}
-}
-
 // ShowVerdictService prints which backends of a service a verdict is about.
 func ShowVerdictService(out *output.Printer, s *varvev1.VerdictService) {
 	if len(s.GetBackends()) == 0 {

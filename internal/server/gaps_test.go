@@ -6,8 +6,10 @@ import (
 
 	"connectrpc.com/connect"
 
+	"github.com/varve-net/varve/api/findingpb"
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/fsm/recorded"
+	"github.com/varve-net/varve/internal/kit/api/states"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/verdict"
 	"github.com/varve-net/varve/verdict/finding"
@@ -27,7 +29,7 @@ func (k *kit) doubtsAbout(t *testing.T, at string) map[string]string {
 		t.Errorf("why says %s and bisect %s, with the doubts %v", why.Msg.Outcome, bisect.Msg.Outcome, why.Msg.Doubts)
 	}
 	return map[string]string{
-		"why": finding.Text(why.Msg.Doubts...), "bisect": finding.Text(bisect.Msg.Doubts...), "verdict": finding.Text(v.Msg.Doubts...),
+		"why": gapText(why.Msg.Doubts), "bisect": gapText(bisect.Msg.Doubts), "verdict": gapText(v.Msg.Doubts),
 	}
 }
 
@@ -59,8 +61,8 @@ func TestAllQuestionsHaveTheSameDoubt(t *testing.T) {
 	if err := errors.Join(errReplay, errSuggest, errUnused, errPlan); err != nil {
 		t.Fatal(err)
 	}
-	all["replay"], all["suggest"] = finding.Text(replay.Msg.Doubts...), finding.Text(suggest.Msg.Doubts...)
-	all["unused"], all["diff"] = finding.Text(unused.Msg.Doubts...), finding.Text(plan.Msg.Doubts...)
+	all["replay"], all["suggest"] = gapText(replay.Msg.Doubts), gapText(suggest.Msg.Doubts)
+	all["unused"], all["diff"] = gapText(unused.Msg.Doubts), gapText(plan.Msg.Doubts)
 	wantDoubt(t, all, "The node "+testNode+" may lack changes of the cluster: no leader. Ask another node.")
 }
 
@@ -82,7 +84,9 @@ func TestAnUnservedObjectTouchesOnlyItsConnections(t *testing.T) {
 func TestASuggestionFromNothingIsInDoubt(t *testing.T) {
 	t.Parallel()
 	r, err := openKit(t).WhatIf.Suggest(t.Context(), connect.NewRequest(new(varvev1.SuggestRequest)))
-	if err != nil || finding.First(r.Msg.Doubts, finding.NothingRecorded) == nil {
+	if err != nil || !finding.Has(finding.Decode(r.Msg.Doubts...), finding.NothingRecorded) {
 		t.Errorf("got %v, %v", r, err)
 	}
 }
+
+func gapText(doubts []*findingpb.Finding) string { return finding.Text(finding.Decode(doubts...)...) }

@@ -47,7 +47,7 @@ func (s *foreignSpec) mayApply(view fsm.View, ref recorded.ForeignRef, a *verdic
 	betweenPods := a.From.Endpoint != nil && (a.To.Endpoint != nil || a.Service != nil) // the backends are asked too
 	switch ref.Kind {
 	case recorded.LocalRedirect:
-		if finding.First(a.Assumptions, finding.Redirected) != nil { // the answer has followed it
+		if finding.Contains[finding.Redirected](a.Assumptions) { // the answer has followed it
 			return false
 		}
 		service := fsm.ServiceRef{Namespace: s.RedirectFrontend.Service.Namespace, Name: s.RedirectFrontend.Service.Name}

@@ -1,4 +1,4 @@
-package conclude
+package report
 
 import (
 	"context"
@@ -14,8 +14,8 @@ import (
 	"github.com/varve-net/varve/fsm/recorded"
 	"github.com/varve-net/varve/internal/kit/cli/calls"
 	"github.com/varve-net/varve/internal/kit/cli/output"
-	"github.com/varve-net/varve/internal/kit/cli/render"
-	"github.com/varve-net/varve/internal/kit/unseen"
+	"github.com/varve-net/varve/internal/kit/coverage"
+	"github.com/varve-net/varve/verdict/finding"
 )
 
 // AddAllNodes adds the flag --all-nodes. entries is the word for what the command shows.
@@ -54,12 +54,10 @@ func ReceiveAll[T any, M WithCoverage[T]](
 		if c == nil {
 			return fn(m)
 		}
-		lines := coverageChanges(last, c)
 		if last == nil {
-			lines = append(render.CoverageLines(out, c), Answer{Gaps: unseen.OfCoverage(c)}.Lines()...)
-		}
-		for _, line := range lines {
-			fmt.Fprintln(out.Stderr, line)
+			Write(out, out.Stderr, coverage.Report(c))
+		} else {
+			writeChanges(out, last, c)
 		}
 		last = c
 		return nil
@@ -70,11 +68,11 @@ func ReceiveAll[T any, M WithCoverage[T]](
 	if last == nil && ctx.Err() == nil {
 		return errors.New("the agent's answer has ended without saying which nodes it covers")
 	}
-	return Answer{Gaps: unseen.OfCoverage(last)}.Exit()
+	return Exit(coverage.Report(last))
 }
 
-// coverageChanges says which nodes have failed, are back, have joined or have left.
-func coverageChanges(before, after *varvev1.Coverage) (lines []string) {
+// writeChanges says which nodes have failed, are back, have joined or have left.
+func writeChanges(out *output.Printer, before, after *varvev1.Coverage) {
 	was := map[string]*varvev1.NodeCoverage{}
 	for _, n := range before.GetNodes() {
 		was[n.Node] = n
@@ -82,20 +80,19 @@ func coverageChanges(before, after *varvev1.Coverage) (lines []string) {
 	for _, n := range after.GetNodes() {
 		switch old := was[n.Node]; {
 		case n.Problem != "" && old.GetProblem() == "":
-			lines = append(lines, fmt.Sprintf("INCOMPLETE: node %s does not answer: %s", n.Node, n.Problem))
+			Write(out, out.Stderr, finding.NewReport(finding.Gap{Kind: finding.NodeSilent, Nodes: []string{n.Node}, Detail: n.Problem}))
 		case old == nil:
-			lines = append(lines, fmt.Sprintf("Node %s has joined", n.Node))
+			fmt.Fprintf(out.Stderr, "Node %s has joined\n", n.Node)
 		case n.Problem == "" && old.Problem != "":
-			lines = append(lines, fmt.Sprintf("Node %s answers again", n.Node))
+			fmt.Fprintf(out.Stderr, "Node %s answers again\n", n.Node)
 		}
 		delete(was, n.Node)
 	}
 	for _, n := range before.GetNodes() {
 		if was[n.Node] != nil {
-			lines = append(lines, fmt.Sprintf("Node %s has left", n.Node))
+			fmt.Fprintf(out.Stderr, "Node %s has left\n", n.Node)
 		}
 	}
-	return lines
 }
 
 // NodeColumn is the column for the node. It is as wide as the longest name so far.

@@ -46,7 +46,7 @@ func (r reading) policies() (all []*fsm.Policy) {
 	return all
 }
 
-// node returns the peer if that is a node; else nil.
+// node returns the peer if that is a node.
 func (r reading) node() *fsm.Node {
 	if n, ok := r.view.NodeWithAddress(r.peer.Addr); ok && r.peer.Endpoint == nil {
 		return n
@@ -54,22 +54,22 @@ func (r reading) node() *fsm.Node {
 	return r.peer.Node
 }
 
-// doubt returns a finding if the CNI may decide the side otherwise; else nil.
-func (r reading) doubt() *finding.Finding {
+// gap returns a gap if the CNI may decide the side otherwise.
+func (r reading) gap() []finding.Gap {
 	if r.side.ByName && !r.side.Allowed {
-		return &finding.Finding{Kind: finding.UnseenDNS}
+		return []finding.Gap{{Kind: finding.UnseenDNS}}
 	}
 	node, server := r.node(), r.answer.To.Endpoint
 	fromNode := r.direction == policy.Ingress && node != nil && server != nil
 	if fromNode && r.JudgesOwnNode && server.Node == node.Name {
-		return &finding.Finding{Kind: finding.UnreadSettings, Name: r.Name, Detail: "with allow-localhost=policy, it judges a pod's own node"}
+		return []finding.Gap{{Kind: finding.UnreadSettings, Name: r.Name, Detail: "with allow-localhost=policy, it judges a pod's own node"}}
 	}
 	for _, p := range r.policies() {
 		if r.Minor > 0 && r.Minor < selectsNamespacesSince && r.selectsNamespaces(p.Policy) {
-			return &finding.Finding{Kind: finding.UnreadSettings, Name: r.Name, Detail: "before 1.16, it may not select by a namespace's labels"}
+			return []finding.Gap{{Kind: finding.UnreadSettings, Name: r.Name, Detail: "before 1.16, it may not select by a namespace's labels"}}
 		}
 		if kind := r.differenceIn(p.Policy, fromNode); kind != "" {
-			return &finding.Finding{Kind: kind, Denying: finding.Strings(p.Policy.Ref), Subject: r.peer.String()}
+			return []finding.Gap{{Kind: kind, Policy: p.Policy.Ref.String(), Subject: r.peer.String()}}
 		}
 	}
 	return nil
@@ -90,15 +90,15 @@ func (r reading) selectsNamespaces(p *policy.Policy) bool {
 	})
 }
 
-// hostPod returns a finding if a rule seems to select a pod in the host's network, and the CNI does not; else nil.
-func (r reading) hostPod() *finding.Finding {
+// hostPod returns a finding if a rule seems to select a pod in the host's network, and the CNI does not.
+func (r reading) hostPod() []finding.Finding {
 	node := r.node()
 	if node == nil || r.side.Allowed || r.SelectsHostPods != recorded.No {
 		return nil
 	}
 	for _, p := range r.policies() {
 		if r.hasPeer(p.Policy, func(peer policy.Peer) bool { return r.selectsHost(peer.Selector, node) }) {
-			return &finding.Finding{Kind: finding.HostPod, Denying: finding.Strings(p.Policy.Ref), Name: r.Name}
+			return finding.Of(finding.HostPod{Policy: p.Policy.Ref.String(), CNI: r.Name})
 		}
 	}
 	return nil
@@ -119,8 +119,8 @@ func (r reading) meant() []*fsm.Policy {
 	return all
 }
 
-// differenceIn returns the kind of the doubt about a NetworkPolicy, or "".
-func (r reading) differenceIn(p *policy.Policy, fromNode bool) string {
+// differenceIn returns the kind of the gap about a NetworkPolicy, or "".
+func (r reading) differenceIn(p *policy.Policy, fromNode bool) finding.Kind[finding.Gap] {
 	node := r.node()
 	hasPorts := slices.Contains([]uint8{policy.ProtoTCP, policy.ProtoUDP, policy.ProtoSCTP}, r.answer.Protocol)
 	isNarrowBlock := func(peer policy.Peer) bool { return peer.CIDR.Bits() > 0 || len(peer.Except) > 0 }
@@ -184,24 +184,24 @@ func (r reading) selectsHost(s *policy.Selector, node *fsm.Node) bool {
 	return slices.ContainsFunc(hostNamespaces, func(namespace string) bool { return matches(namespace, nil, "default") })
 }
 
-// ignoredLabel returns a finding if a deciding policy selects by a label that Cilium leaves out of identities; else nil.
-// That is a doubt unless Cilium is known to run.
-func (r reading) ignoredLabel() *finding.Finding {
+// ignoredLabel returns a finding if a deciding policy selects by a label that Cilium leaves out of identities.
+// That is a gap unless Cilium is known to run.
+func (r reading) ignoredLabel() []finding.Finding {
 	filter, err := r.LabelFilter()
 	isOld := r.Minor > 0 && r.Minor < leavesOutPodNameSince
 	for _, p := range r.meant() {
-		kind := finding.IgnoredLabel
-		if r.Name != recorded.Cilium || isOld {
-			kind = finding.DifferInLabels
-		}
 		ofCilium := p.Policy.Ref.Kind == policy.KindCiliumNetworkPolicy || p.Policy.Ref.Kind == policy.KindCiliumClusterwideNetworkPolicy
 		matters := r.Name == recorded.Cilium || (r.Name == "" && ofCilium)
 		if !matters || err != nil {
 			continue
 		}
 		for _, key := range r.selectedKeys(p) {
-			if !filter.Keeps(key) {
-				return &finding.Finding{Kind: kind, Denying: finding.Strings(p.Policy.Ref), Wanted: []string{key}}
+			switch {
+			case filter.Keeps(key):
+			case r.Name != recorded.Cilium || isOld:
+				return finding.Of(finding.Gap{Kind: finding.DifferInLabels, Policy: p.Policy.Ref.String(), Detail: key})
+			default:
+				return finding.Of(finding.IgnoredLabel{Policy: p.Policy.Ref.String(), Label: key})
 			}
 		}
 	}

@@ -17,10 +17,10 @@ import (
 // namedChanges is how many policies of other CNIs an answer names with their last change.
 const namedChanges = 3
 
-// foreign returns a doubt if a policy of another CNI may apply to one of some answers, and then the last changes of such policies.
-func foreign(ctx context.Context, p *past.Past, view fsm.View, answers []*verdict.Answer) []*finding.Finding {
-	var doubt *finding.Finding
-	var changes []*finding.Finding
+// foreign returns a gap if a policy of another CNI may apply to one of some answers, and then the last changes of such policies.
+func foreign(ctx context.Context, p *past.Past, view fsm.View, answers []*verdict.Answer) []finding.Finding {
+	var gap finding.Finding
+	var changes []finding.Foreign
 	for n := range recorded.ForeignPolicies(view) {
 		isNear := func(a *verdict.Answer) bool { return isInReach(n.ForeignRef, a) }
 		if !slices.ContainsFunc(answers, isNear) {
@@ -37,34 +37,34 @@ func foreign(ctx context.Context, p *past.Past, view fsm.View, answers []*verdic
 		if !slices.ContainsFunc(answers, func(a *verdict.Answer) bool { return isNear(a) && mayApply(view, n.ForeignRef, manifest, a) }) {
 			continue
 		}
-		if !n.Deleted && doubt == nil {
-			doubt = &finding.Finding{Kind: finding.Unjudged, Detail: n.String()}
+		if !n.Deleted && gap == nil {
+			gap = finding.Gap{Kind: finding.Unjudged, Detail: n.String()}
 		}
-		change := &finding.Finding{
-			Kind:       finding.ForeignChange,
-			Reason:     "changed",
-			Detail:     n.String(),
-			Revisions:  []uint64{uint64(n.Revision)},
-			Author:     author.Text(e.GetActor().GetName()),
-			TimeUnixNs: timeNS,
-			Block:      note.Diff,
+		change := finding.Foreign{
+			Kind:     finding.ForeignChange,
+			Verb:     "changed",
+			Object:   n.String(),
+			Revision: n.Revision,
+			Author:   author.Text(e.GetActor().GetName()),
+			TimeNS:   timeNS,
+			Diff:     note.Diff,
 		}
 		if n.Deleted {
-			change.Reason = "deleted"
+			change.Verb = "deleted"
 		}
 		if listed := e.GetListed(); listed != nil || e.GetEarliestUnixNs() == recorded.BeforeTheLog {
-			change.Kind, change.Block = finding.ForeignListed, ""
-			change.Author, change.TimeUnixNs = listed.GetManager(), listed.GetWrittenUnixNs()
+			change.Kind, change.Diff = finding.ForeignListed, ""
+			change.Author, change.TimeNS = listed.GetManager(), listed.GetWrittenUnixNs()
 		}
 		if e != nil {
 			changes = append(changes, change)
 		}
 	}
-	if doubt == nil {
+	if gap == nil {
 		return nil
 	}
-	slices.SortStableFunc(changes, func(a, b *finding.Finding) int { return cmp.Compare(b.TimeUnixNs, a.TimeUnixNs) })
-	return append(changes[:min(len(changes), namedChanges)], doubt)
+	slices.SortStableFunc(changes, func(a, b finding.Foreign) int { return cmp.Compare(b.TimeNS, a.TimeNS) })
+	return append(finding.Of(changes[:min(len(changes), namedChanges)]...), gap)
 }
 
 // mayApply is false only if a manifest plainly excludes both ends of an answer.

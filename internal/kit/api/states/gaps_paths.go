@@ -17,15 +17,15 @@ import (
 // envoyPlaceholder is the backend that Cilium gives to the Service of a Gateway or an Ingress.
 var envoyPlaceholder = netip.MustParseAddr("192.192.192.192")
 
-// otherPath returns a doubt, or nil.
-func otherPath(view fsm.View, d *recorded.CNIProfile, a *verdict.Answer) *finding.Finding {
+// otherPath returns a gap if the connection may take another path.
+func otherPath(view fsm.View, d *recorded.CNIProfile, a *verdict.Answer) []finding.Gap {
 	switch {
 	case a.Service != nil && isOfEnvoy(view, a.Service.Ref):
-		return &finding.Finding{Kind: finding.ThroughEnvoy, Service: a.Service.Ref.String()}
+		return []finding.Gap{{Kind: finding.ThroughEnvoy, Subject: a.Service.Ref.String()}}
 	case a.Result == verdict.ResultNotAnnounced:
-		return &finding.Finding{Kind: finding.UnseenRoutes}
+		return []finding.Gap{{Kind: finding.UnseenRoutes}}
 	case cacheDiffers(view, d, a):
-		return &finding.Finding{Kind: finding.DifferInDNSCache, Server: d.DNSCache.String()}
+		return []finding.Gap{{Kind: finding.DifferInDNSCache, Subject: d.DNSCache.String()}}
 	}
 	return hiddenClient(view, d, a)
 }
@@ -53,8 +53,8 @@ func cacheDiffers(view fsm.View, d *recorded.CNIProfile, a *verdict.Answer) bool
 	return allows(verdict.Party{Addr: d.DNSCache}) != allows(verdict.Party{Service: clusterDNS})
 }
 
-// hiddenClient returns a finding if a Service's client gets another verdict when a node gives it its own address; else nil.
-func hiddenClient(view fsm.View, d *recorded.CNIProfile, a *verdict.Answer) *finding.Finding {
+// hiddenClient returns a gap if a Service's client gets another verdict when a node gives it its own address.
+func hiddenClient(view fsm.View, d *recorded.CNIProfile, a *verdict.Answer) []finding.Gap {
 	if a.Service == nil {
 		return nil
 	}
@@ -65,9 +65,9 @@ func hiddenClient(view fsm.View, d *recorded.CNIProfile, a *verdict.Answer) *fin
 			switch {
 			case err == nil && hidden.Ingress.Allowed == b.Ingress.Allowed:
 			case a.From.Endpoint != nil:
-				return &finding.Finding{Kind: finding.HiddenByProxy, Client: a.From.String()}
+				return []finding.Gap{{Kind: finding.HiddenByProxy, Subject: a.From.String()}}
 			default:
-				return &finding.Finding{Kind: finding.DifferInSNAT}
+				return []finding.Gap{{Kind: finding.DifferInSNAT}}
 			}
 		}
 	}

@@ -7,7 +7,10 @@ import (
 	"slices"
 	"strings"
 
+	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/kit/api/apierr"
+	"github.com/varve-net/varve/internal/kit/api/convert"
 	"github.com/varve-net/varve/internal/kit/past"
 	"github.com/varve-net/varve/internal/kit/peerref"
 	"github.com/varve-net/varve/log"
@@ -16,11 +19,11 @@ import (
 	"github.com/varve-net/varve/verdict"
 )
 
-// Question asks whether From may open a connection to To. Both are resolved again at each
+// Query asks whether From may open a connection to To. It has only parsed values. Both ends are resolved again at each
 // revision: a name or an address means whoever had it at that time.
-type Question struct {
-	From, To string // in the syntax of verdict.ParseParty, or workload:[NAMESPACE/]NAME
-	Port     Port
+type Query struct {
+	peerref.Pair
+	Port Port
 	// Request, if set, is an HTTP request on the connection. ServerName is the server name
 	// in the TLS handshake.
 	Request    *policy.HTTPRequest
@@ -38,10 +41,8 @@ type Question struct {
 	// IPVersion is as in [verdict.Question].
 	IPVersion uint8
 
-	from, to  peerref.Name              // From and To, parsed
 	workloads peerref.Pair              // what was asked, if From and To are pods that stand for workloads
-	supposed  *[]verdict.LearnedAddress // addresses that count as learned at every revision; a pointer keeps Question comparable
-	inquiry   *inquiry                  // nil: there is no evidence
+	supposed  *[]verdict.LearnedAddress // addresses that count as learned at every revision; a pointer keeps Query comparable
 }
 
 // Port is a port of the destination.
@@ -101,50 +102,59 @@ func (p Port) String() string {
 	return name + "/" + strings.ToLower(policy.ProtocolName(p.Protocol))
 }
 
-// Between returns the question for parties that are parsed already.
-func (q Question) Between(from, to peerref.Name) Question {
-	q.from, q.From = from, from.String()
-	q.to, q.To = to, to.String()
+// Request is the part that the requests about one connection share.
+type Request interface {
+	GetFrom() string
+	GetTo() string
+	GetPort() string
+	GetRequest() *varvev1.RequestQuestion
+}
+
+// ParseQuery reads the words of a request. It finds the errors that do not depend on the revision.
+func ParseQuery(req Request) (q Query, err error) {
+	if req.GetPort() == "" {
+		return q, apierr.Invalid("port: empty; give e.g. 80, 53/udp, http or 8/icmp")
+	}
+	q.Port, err = ParsePort(req.GetPort())
+	if err != nil {
+		return q, apierr.Invalid("%v", err)
+	}
+	q.Pair, err = peerref.ParsePair(req.GetFrom(), req.GetTo())
+	if err != nil {
+		return q, apierr.Invalid("%v", err)
+	}
+	q.DNSName = req.GetRequest().GetDnsName()
+	q.Request, q.ServerName, err = convert.RequestAsked(req.GetRequest(), q.Port.Protocol)
+	return q, err
+}
+
+// Between returns the query for other ends.
+func (q Query) Between(ends peerref.Pair) Query {
+	q.Pair = ends
 	return q
 }
 
-// toward returns the question for another destination.
-func (q Question) toward(to peerref.Name) Question { return q.Between(q.from, to) }
-
-// parse reads From and To, unless they came from Between. It finds the errors that do not depend on the revision. Each
-// exported method calls it, and all others use only its result.
-func (q Question) parse() (_ Question, err error) {
-	if q.From == "" || q.From != q.from.String() {
-		q.from, err = peerref.Parse(q.From)
-	}
-	if err != nil {
-		return q, fmt.Errorf("%w: from: %w", past.ErrQuery, err)
-	}
-	if q.from.Name != "" {
-		return q, fmt.Errorf("%w: from: %q is a DNS name, which cannot open a connection; give an endpoint or an address",
-			past.ErrQuery, q.From)
-	}
-	if q.from.IsService() {
-		return q, fmt.Errorf("%w: from: %q is a service, which cannot open a connection; give one of its backends", past.ErrQuery, q.From)
-	}
-	if q.To == "" || q.To != q.to.String() {
-		q.to, err = peerref.Parse(q.To)
-	}
-	if err != nil {
-		return q, fmt.Errorf("%w: to: %w", past.ErrQuery, err)
-	}
-	return q, nil
+// toward returns the query for another destination.
+func (q Query) toward(to peerref.Name) Query {
+	q.To = to
+	return q
 }
 
-// resolve finds the parties and the port of the question in a View. The error is ErrAbsent
-// if one of them did not exist.
-func (q Question) resolve(view fsm.View) (verdict.Question, error) {
+// Resolve finds the ends and the port of a query in a View. The error is ErrAbsent if one of them did not exist.
+func (a *Auditor) Resolve(ctx context.Context, view fsm.View, q Query) (verdict.Question, error) {
+	out, err := q.resolve(view)
+	out.TimeNS, out.Lookups = q.TimeNS, a.Lookups(ctx)
+	out.KubeProxyNode, out.DNSNameError = a.KubeProxyNode, a.DNSNameError
+	return out, err
+}
+
+func (q Query) resolve(view fsm.View) (verdict.Question, error) {
 	var out verdict.Question
 	var err error
-	if out.From, err = q.from.Find(view); err != nil {
+	if out.From, err = q.From.Find(view); err != nil {
 		return out, absent{fmt.Errorf("from: %w", err)}
 	}
-	if out.To, err = q.to.Find(view); err != nil {
+	if out.To, err = q.To.Find(view); err != nil {
 		return out, absent{fmt.Errorf("to: %w", err)}
 	}
 	out.Protocol, out.Port = q.Port.Protocol, q.Port.Number
@@ -195,19 +205,18 @@ func (a absent) Unwrap() error { return a.error }
 
 // reach answers the question for a View, which may be an excerpt, and a time. by is [verdict.Reach] for that View. The
 // error is ErrAbsent if a party or its port did not exist.
-func (a *Auditor) reach(ctx context.Context, view fsm.View, q Question, timeNS int64, by func(verdict.Question) (*verdict.Answer, error)) (*verdict.Answer, error) {
-	if q.pair().HasWorkload() {
-		choice, err := peerref.Worst(view, q.pair(), func(p peerref.Pair) (*verdict.Answer, error) {
-			return a.reach(ctx, view, q.between(p), timeNS, by)
+func (a *Auditor) reach(ctx context.Context, view fsm.View, q Query, timeNS int64, by func(verdict.Question) (*verdict.Answer, error)) (*verdict.Answer, error) {
+	if q.HasWorkload() {
+		choice, err := peerref.Worst(view, q.Pair, func(p peerref.Pair) (*verdict.Answer, error) {
+			return a.reach(ctx, view, q.Between(p), timeNS, by)
 		})
 		return choice.Answer, markAbsent(err)
 	}
-	at, err := q.resolve(view)
+	q.TimeNS = timeNS
+	at, err := a.Resolve(ctx, view, q)
 	if err != nil {
 		return nil, err
 	}
-	at.TimeNS, at.Lookups, at.KubeProxyNode = timeNS, a.Lookups(ctx), a.KubeProxyNode
-	at.DNSNameError = a.DNSNameError
 	answer, err := by(at)
 	if err != nil {
 		return nil, markAbsent(err)
@@ -244,17 +253,13 @@ func outcomeOf(answer *verdict.Answer) Outcome {
 }
 
 // Answer is [verdict.Reach] at a revision. The error is ErrAbsent if a party or its port did not exist then.
-func (a *Auditor) Answer(ctx context.Context, q Question, at log.Revision) (*verdict.Answer, error) {
+func (a *Auditor) Answer(ctx context.Context, q Query, at log.Revision) (*verdict.Answer, error) {
 	_, answer, err := a.trace(ctx, q, at)
 	return answer, err
 }
 
 // trace is [Auditor.Answer], and also returns what is needed to find the events behind the answer.
-func (a *Auditor) trace(ctx context.Context, q Question, at log.Revision) (*causeTracer, *verdict.Answer, error) {
-	q, err := q.parse()
-	if err != nil {
-		return nil, nil, err
-	}
+func (a *Auditor) trace(ctx context.Context, q Query, at log.Revision) (*causeTracer, *verdict.Answer, error) {
 	view, err := a.Past.View(ctx, at)
 	if err != nil {
 		return nil, nil, err
@@ -272,4 +277,4 @@ func (a *Auditor) trace(ctx context.Context, q Question, at log.Revision) (*caus
 }
 
 // time returns the time of the question for a View.
-func (q Question) time(view fsm.View) int64 { return max(q.TimeNS, view.TimeNS()) }
+func (q Query) time(view fsm.View) int64 { return max(q.TimeNS, view.TimeNS()) }

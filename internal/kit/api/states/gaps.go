@@ -18,40 +18,43 @@ import (
 	"github.com/varve-net/varve/verdict/finding"
 )
 
-// The code in doubt*.go says where the log of a cluster with Kubernetes lacks an object, and where a recorder cannot know what the
+// The code in gaps*.go says where the log of a cluster with Kubernetes lacks an object, and where a recorder cannot know what the
 // cluster's CNI does with a connection (ADR 137).
 
-// GapsAbout returns how a recorder has judged an answer. At most one finding is a doubt. The list may have nil.
-func GapsAbout(ctx context.Context, p *past.Past, a *verdict.Answer, askedNS int64) (all []*finding.Finding) {
+// GapsAbout returns how a recorder has judged an answer. At most one finding is a gap.
+func GapsAbout(ctx context.Context, p *past.Past, a *verdict.Answer, askedNS int64) []finding.Finding {
 	view, err := p.View(ctx, a.Revision)
 	if err != nil {
-		return finding.Of(&finding.Finding{Kind: finding.UnknownKinds, Detail: err.Error()})
+		return finding.Of(finding.Gap{Kind: finding.UnknownKinds, Detail: err.Error()})
 	}
-	if why := cmp.Or(MissedObjects(ctx, p, a.Revision, askedNS), GapsTouching(ctx, p, view, a)); why != nil {
-		return finding.Of(why)
+	if gaps := append(MissedObjects(ctx, p, a.Revision, askedNS), GapsTouching(ctx, p, view, a)...); len(gaps) > 0 {
+		return finding.Of(gaps[0])
 	}
 	d := new(recorded.CNIProfile)
 	noteAt(ctx, p, view.StreamRevision("note/"+recorded.NoteCNIProfile), d)
-	all = finding.Of(&finding.Finding{Kind: finding.Dialect, Name: d.Name, Detail: d.String()})
+	cni := finding.CNI{Kind: finding.CNIProfile, Name: d.Name, Detail: d.String()}
 	if d.Enforces == recorded.No {
-		all[0].Kind, all[0].Detail = finding.EnforcesNothing, strings.Join(append([]string{d.Source}, d.Settings...), ", ")
+		cni.Kind, cni.Detail = finding.EnforcesNothing, strings.Join(append([]string{d.Source}, d.Settings...), ", ")
 	}
+	all := finding.Of(cni)
 	answers := withRelated(view, a)
 	if others := foreign(ctx, p, view, answers); others != nil {
-		own := &finding.Finding{Kind: finding.OwnPolicies, Reason: map[bool]string{true: "allowed", false: "denied"}[a.Allowed()]}
+		own := finding.OwnPolicies{Outcome: map[bool]string{true: Allowed, false: Denied}[a.Allowed()]}
 		return slices.Concat(all, others, finding.Of(own))
 	}
 	if d.Unread != "" {
-		return append(all, &finding.Finding{Kind: finding.UnreadSettings, Name: d.Name, Detail: d.Unread})
+		return append(all, finding.Gap{Kind: finding.UnreadSettings, Name: d.Name, Detail: d.Unread})
 	}
-	why := otherPath(view, d, a)
-	var label *finding.Finding
+	gaps := otherPath(view, d, a)
+	var labels []finding.Finding
 	for _, b := range answers {
 		for _, r := range readingsOf(view, d, b) {
-			why, label = cmp.Or(why, r.doubt()), cmp.Or(label, r.hostPod(), r.ignoredLabel())
+			gaps = append(gaps, r.gap()...)
+			labels = slices.Concat(labels, r.hostPod(), r.ignoredLabel())
 		}
 	}
-	return append(all, cmp.Or(why, label))
+	found := append(finding.Of(gaps...), labels...)
+	return append(all, found[:min(len(found), 1)]...)
 }
 
 const dnsPort = 53
@@ -95,8 +98,8 @@ func noteAt(ctx context.Context, p *past.Past, at log.Revision, content any) (*e
 // lookAhead is how many later records may lie before the first change that was found late.
 const lookAhead = 64
 
-// MissedObjects returns a finding if a change that was found after a revision may have happened before a time; else nil.
-func MissedObjects(ctx context.Context, p *past.Past, at log.Revision, askedNS int64) (why *finding.Finding) {
+// MissedObjects returns a gap if a change that was found after a revision may have happened before a time.
+func MissedObjects(ctx context.Context, p *past.Past, at log.Revision, askedNS int64) (why []finding.Gap) {
 	last := min(at+lookAhead, p.Newest())
 	if at >= last {
 		return nil
@@ -106,17 +109,14 @@ func MissedObjects(ctx context.Context, p *past.Past, at log.Revision, askedNS i
 		switch earliest := e.GetEarliestUnixNs(); {
 		case why != nil || earliest == 0 || earliest >= askedNS:
 		case earliest == recorded.BeforeTheLog:
-			why = &finding.Finding{Kind: finding.NotListed}
+			why = []finding.Gap{{Kind: finding.NotListed}}
 		default:
-			why = &finding.Finding{Kind: finding.MissedChanges, Revisions: []uint64{uint64(r.Revision)}}
-			why.Because = finding.Of(moment(earliest), moment(r.TimeNS))
+			why = []finding.Gap{{Kind: finding.MissedChanges, Revisions: []log.Revision{r.Revision}, TimeNS: earliest, UntilNS: r.TimeNS}}
 		}
 		return err
 	})
 	return why
 }
-
-func moment(ns int64) *finding.Finding { return &finding.Finding{Kind: finding.At, TimeUnixNs: ns} }
 
 // unjudged returns the content of the note [recorded.NoteUnjudged] that holds in a View; nil if none does.
 func unjudged(ctx context.Context, p *past.Past, view fsm.View) (byKey map[string]string) {
@@ -129,8 +129,8 @@ func unjudged(ctx context.Context, p *past.Past, view fsm.View) (byKey map[strin
 	return byKey
 }
 
-// GapsTouching returns a finding if an object that varve does not serve may change an answer; else nil.
-func GapsTouching(ctx context.Context, p *past.Past, view fsm.View, a *verdict.Answer) *finding.Finding {
+// GapsTouching returns a gap if an object that varve does not serve may change an answer.
+func GapsTouching(ctx context.Context, p *past.Past, view fsm.View, a *verdict.Answer) []finding.Gap {
 	objects := unjudged(ctx, p, view)
 	if objects == nil {
 		return nil
@@ -144,7 +144,7 @@ func GapsTouching(ctx context.Context, p *past.Past, view fsm.View, a *verdict.A
 	}
 	for _, end := range ends {
 		if found := recorded.Touching(view, objects, end); found != "" {
-			return &finding.Finding{Kind: finding.Unjudged, Detail: found}
+			return []finding.Gap{{Kind: finding.Unjudged, Detail: found}}
 		}
 	}
 	return nil
@@ -161,20 +161,20 @@ func endOf(p verdict.Party) recorded.End {
 	return end
 }
 
-// LackingObjects returns a finding if the log lacks a pod or a Service of one of some names, because varve does not serve it; else nil.
-func LackingObjects(ctx context.Context, p *past.Past, view fsm.View, names ...fsm.EndpointRef) *finding.Finding {
+// LackingObjects returns a gap if the log lacks a pod or a Service of one of some names, because varve does not serve it.
+func LackingObjects(ctx context.Context, p *past.Past, view fsm.View, names ...fsm.EndpointRef) []finding.Gap {
 	objects := unjudged(ctx, p, view)
 	for _, ref := range names {
 		if found := cmp.Or(objects[recorded.PodKey(ref)], objects[recorded.ServiceKey(fsm.ServiceRef(ref))]); found != "" {
-			return &finding.Finding{Kind: finding.Unjudged, Detail: found}
+			return []finding.Gap{{Kind: finding.Unjudged, Detail: found}}
 		}
 	}
 	return nil
 }
 
-// GapsNear returns a finding for each object that varve does not serve, and that may matter to the policies of the namespaces
-// which a function accepts. A pod, a node or a Service may be a peer of any. Found has the object's namespace, or "".
-func GapsNear(ctx context.Context, p *past.Past, view fsm.View, matters func(namespace string) bool) (all []*finding.Finding) {
+// GapsNear returns a gap for each object that varve does not serve, and that may matter to the policies of the namespaces
+// which a function accepts. A pod, a node or a Service may be a peer of any. The gap has the object's namespace, if any.
+func GapsNear(ctx context.Context, p *past.Past, view fsm.View, matters func(namespace string) bool) (all []finding.Gap) {
 	objects := unjudged(ctx, p, view)
 	for _, key := range slices.Sorted(maps.Keys(objects)) {
 		namespace := key
@@ -182,7 +182,7 @@ func GapsNear(ctx context.Context, p *past.Past, view fsm.View, matters func(nam
 			namespace = ""
 		}
 		if matters(namespace) {
-			all = append(all, &finding.Finding{Kind: finding.Unjudged, Detail: objects[key], Found: []string{namespace}})
+			all = append(all, finding.Gap{Kind: finding.Unjudged, Detail: objects[key], Namespace: namespace})
 		}
 	}
 	named := map[string]bool{}
@@ -190,7 +190,7 @@ func GapsNear(ctx context.Context, p *past.Past, view fsm.View, matters func(nam
 		isNew := !n.Deleted && !named[n.Namespace]
 		if isNew && n.Kind != recorded.LocalRedirect && matters(n.Namespace) {
 			named[n.Namespace] = true
-			all = append(all, &finding.Finding{Kind: finding.Unjudged, Detail: n.String(), Found: []string{n.Namespace}})
+			all = append(all, finding.Gap{Kind: finding.Unjudged, Detail: n.String(), Namespace: n.Namespace})
 		}
 	}
 	return all
