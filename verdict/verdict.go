@@ -209,6 +209,17 @@ func Projected(view fsm.View) TablesOf {
 	}
 }
 
+// Remembered returns a TablesOf that asks another one only once for each endpoint. It is not safe for concurrent use.
+func Remembered(of TablesOf) TablesOf {
+	known := map[*fsm.Endpoint]*projections.Tables{}
+	return func(e *fsm.Endpoint) (t *projections.Tables, err error) {
+		if known[e] == nil {
+			known[e], err = of(e)
+		}
+		return known[e], err
+	}
+}
+
 // Ask returns what policies decide about a packet, whose destination is already a backend and not a service. The
 // tables must belong to the same View. The error is ErrFamily, ErrParty, or an error from tables.
 func Ask(view fsm.View, tables TablesOf, q Question) (*Answer, error) {

@@ -42,7 +42,7 @@ type EvidenceReport struct {
 	FromNS, ToNS       int64
 	Backends           []BackendEvidence
 	Worked             flows.Tally
-	// Silent are the nodes of the connection that do not answer.
+	// Silent are the nodes that would see the client fail, and do not answer.
 	Silent []string
 	// FailedNS is the time of the last failure, and Failed its server, if that is an endpoint.
 	FailedNS int64
@@ -325,7 +325,9 @@ func (s *SeenEvidence) addIncomplete(r *EvidenceReport) {
 			continue
 		case record.Silent:
 			f.Kind, f.Detail = finding.FlowsMissing, "its agent does not answer"
+			if s.hasClient(node) {
 			r.Silent = append(r.Silent, node)
+}
 		case record.Problem != "":
 			f.Kind, f.Detail = finding.FlowsMissing, record.Problem
 		case slices.ContainsFunc(record.Gaps, isGap):

@@ -217,7 +217,7 @@ func (a *Auditor) reach(ctx context.Context, view fsm.View, q Query, timeNS int6
 	if err != nil {
 		return nil, err
 	}
-	answer, err := by(at)
+	answer, err := verdict.ReachAll(view, at, by)
 	if err != nil {
 		return nil, markAbsent(err)
 	}

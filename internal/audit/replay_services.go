@@ -19,7 +19,7 @@ import (
 )
 
 // The record has the backend that a connection has reached, and not what its client has dialled. So a flow to a port of a
-// Service's backend counts as a flow to that Service. In the newest state, the client dials the Service again (ADR 146).
+// Service's backend counts as a flow to that Service. In the newest state, the client dials the Service again (ADR 167).
 
 // What a record cannot show about a Service, for [ReplayGroup.Missing].
 const (

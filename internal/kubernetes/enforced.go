@@ -17,6 +17,7 @@ import (
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/x/timing"
 	"github.com/varve-net/varve/log"
+	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/policy"
 )
 
@@ -25,6 +26,7 @@ const (
 	conditionEnforced = "Enforced"
 	reasonAllNodes    = "AllNodes"
 	reasonNodesBehind = "NodesBehind"
+	reasonAuditMode   = "AuditMode"
 	reasonNotValid    = "NotValid"
 )
 
@@ -168,11 +170,15 @@ func enforcedMessage(generation int64) string {
 	return fmt.Sprintf("all nodes enforce generation %d", generation)
 }
 
-// isEnforced reports whether the condition is True for this generation. Then it stays: a node that joins later connects
+func auditedMessage(generation int64) string {
+	return fmt.Sprintf("all nodes have generation %d, but it is in audit mode: what it would drop is only reported", generation)
+}
+
+// isOnAllNodes reports whether the condition says that all nodes have this generation. Then it stays: a node that joins later connects
 // no pod without the policy.
-func (s *objectStatus) isEnforced() bool {
+func (s *objectStatus) isOnAllNodes() bool {
 	c := meta.FindStatusCondition(s.conditions, conditionEnforced)
-	return c != nil && c.Status == metav1.ConditionTrue && c.Message == enforcedMessage(s.generation)
+	return c != nil && (c.Message == enforcedMessage(s.generation) || c.Message == auditedMessage(s.generation))
 }
 
 // ofPolicy sets the condition Enforced, if the answer is known. It comes after the condition Valid.
@@ -197,6 +203,10 @@ func (e *enforcement) ofPolicy(u *statusUpdate, view fsm.View, w *desired) {
 		return // Valid is that of an earlier generation
 	}
 	found := e.found.Load()
+	if p.Revision <= found.revision && slices.ContainsFunc(p.Set.Specs, (*eventpb.PolicySpec).GetAudit) {
+		set(metav1.ConditionFalse, reasonAuditMode, auditedMessage(u.generation))
+		return
+	}
 	if p.Revision <= found.revision {
 		set(metav1.ConditionTrue, reasonAllNodes, enforcedMessage(u.generation))
 		return

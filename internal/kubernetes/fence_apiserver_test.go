@@ -199,6 +199,9 @@ func (s *followed) statusSaysWhoEnforces() {
 	enforced(metav1.ConditionFalse, "node "+testlog.Node+" has not confirmed")
 	s.behind.Store(false)
 	enforced(metav1.ConditionTrue, "generation 2")
+	s.apply(s.c, cilium, `{"apiVersion": "cilium.io/v2", "kind": "CiliumNetworkPolicy", "spec": `+denyWorld+`,
+		"metadata": {"namespace": "shop", "name": "deny", "annotations": {"policy.varve.net/audit-mode": "Enabled"}}}`)
+	enforced(metav1.ConditionFalse, "it is in audit mode")
 
 	nodes := schema.GroupVersionResource{Version: "v1", Resource: nodesName}
 	s.apply(s.c, nodes, `{"apiVersion": "v1", "kind": "Node", "metadata": {"name": "stranger"},

@@ -493,7 +493,7 @@ func (f *Follower) policies(p policyKind, reports *reporter) kind {
 			w := &desired{object: reports.object(p.resource, o)}
 			ref := policy.Ref{Kind: p.kind, Namespace: o.GetNamespace(), Name: o.GetName()}
 			w.object.isPolicy = true
-			if status := statusOf(p.resource, o); f.InForce != nil && p.kind != policy.KindNetworkPolicy && !status.isEnforced() {
+			if status := statusOf(p.resource, o); f.InForce != nil && p.kind != policy.KindNetworkPolicy && !status.isOnAllNodes() {
 				w.status = status
 			}
 			w.object.inLog = func() bool { _, ok := f.Log.View().Policy(ref); return ok }

@@ -34,6 +34,7 @@ func (s *PolicyService) Verdict(
 	if err != nil {
 		return nil, err
 	}
+	tables = verdict.Remembered(tables)
 	q.TimeNS, q.TunnelPort = c.AskedNS, uint16(s.TunnelPort)
 	choice, err := peerref.Worst(c.View, q.Pair, func(p peerref.Pair) (*verdict.Answer, error) {
 		return s.reach(ctx, c, tables, q.Between(p))
@@ -81,11 +82,12 @@ func (s *PolicyService) reach(ctx context.Context, c *states.State, tables verdi
 	if c.IsCurrent() && mayBeLearned {
 		q.ExtraLearned = s.Proxy.Learned(ctx, q.From.Endpoint, q.To.Addr, q.To.Name)
 	}
-	a, err := verdict.Reach(c.View, tables, q)
+	reach := func(q verdict.Question) (*verdict.Answer, error) { return verdict.Reach(c.View, tables, q) }
+	a, err := verdict.ReachAll(c.View, q, reach)
 	toOutsideBackend := err == nil && a.Service != nil && a.Egress.ByName
 	if toOutsideBackend && c.IsCurrent() {
 		q.ExtraLearned = append(q.ExtraLearned, s.Proxy.Learned(ctx, q.From.Endpoint, a.To.Addr, "")...)
-		a, err = verdict.Reach(c.View, tables, q)
+		a, err = verdict.ReachAll(c.View, q, reach)
 	}
 	switch {
 	case errors.Is(err, verdict.ErrParty) && q.To.IsService():

@@ -132,10 +132,10 @@ func TestAnswersCoverTheCluster(t *testing.T) {
 
 	// The server's record still has the connections of a dead node's clients.
 	n2.Agent.Kill()
-	if c := w.replays(n1, closed, 4, "cron db denied 1", "web db denied 3"); !c.Incomplete || c.Nodes[1].Problem == "" {
+	if c := w.replays(n1, closed, 1, "cron db denied 1", "web db denied 3"); !c.Incomplete || c.Nodes[1].Problem == "" {
 		t.Errorf("with a dead node the coverage is %v", c)
 	}
-	diff(4, "app=web", "INCOMPLETE: node n2")
+	diff(1, "app=web", "INCOMPLETE: node n2")
 	for _, command := range []string{"audit replay --delete jail", "policy suggest"} {
 		out, code := w.exitOf(n1, strings.Fields(command)...)
 		if code != 4 || !strings.Contains(out, "INCOMPLETE: node n2") || strings.Contains(out, "No recorded flow") {
@@ -143,7 +143,7 @@ func TestAnswersCoverTheCluster(t *testing.T) {
 		}
 	}
 	w.Start(n2, "--flow-store-max-bytes", "0")
-	if c := w.replays(n2, closed, 4, "cron db denied 1", "web db denied 3"); !strings.Contains(c.Nodes[1].Problem, "records no flows") {
+	if c := w.replays(n2, closed, 1, "cron db denied 1", "web db denied 3"); !strings.Contains(c.Nodes[1].Problem, "records no flows") {
 		t.Errorf("at a node without a record the coverage is %v", c)
 	}
 }

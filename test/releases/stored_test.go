@@ -194,7 +194,7 @@ func (w *mixedCluster) compare(r *recording, selected func(*answer) bool) {
 		}
 		asked++
 		got, said := w.ask(today, "Asia/Kathmandu", want.question)
-		want = withHealthyNode(want)
+		want = withCodeOfOutcome(withHealthyNode(want))
 		output := corrected(want)
 		if r.TypedWhy {
 			output = withoutWhyWording(want.Command, output)
@@ -225,6 +225,23 @@ func withHealthyNode(a answer) answer {
 		verdict = maps.Clone(verdict)
 		verdict["problem"] = ""
 		a.Output, a.ExitCode = []any{verdict}, 0
+	}
+	return a
+}
+
+// withCodeOfOutcome gives an answer of `audit why` or `audit bisect` the exit code that its outcome has today (CHANGELOG.md).
+func withCodeOfOutcome(a answer) answer {
+	isBisect := strings.HasPrefix(a.Command, "audit bisect")
+	if len(a.Output) != 1 || (!isBisect && !strings.HasPrefix(a.Command, "audit why")) {
+		return a
+	}
+	response, _ := a.Output[0].(map[string]any)
+	evidence, _ := response["evidence"].(map[string]any)
+	switch {
+	case response["outcome"] == "allowed" && evidence["failing"] == true:
+		a.ExitCode = 1
+	case isBisect && a.ExitCode <= 1:
+		a.ExitCode = map[bool]int{true: 0, false: 1}[response["outcome"] == "allowed"]
 	}
 	return a
 }

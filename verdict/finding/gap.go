@@ -79,6 +79,9 @@ var (
 	OtherSource = gap("other-source", func(g Gap, _ Clock) string {
 		return sentence("%s may give the client the address %s. Then it is %s.", g.Subject, g.Detail, g.Reason)
 	})
+	MembersDiffer = gap("members-differ", func(g Gap, _ Clock) string {
+		return sentence("The answer differs within %s%s. Ask about one address or node.", g.Subject, maybe(": %s", g.Detail))
+	})
 	HiddenDoubt = gap("hidden-doubt",
 		explained("Something outside your namespaces may change the answer; an admin who asks the same sees what"))
 )

@@ -33,4 +33,14 @@ func (f Pair) say(c Clock) statement {
 	return Caveat.says(f.Kind, "For %s -> %s: %s", f.Client, f.Server, c.join(f.Because, " ")).weighs(wide)
 }
 
-var _ = register(Pods{})
+// PodsPass names the pods that pass, although the answer for their workload is a denial.
+type PodsPass struct {
+	Client, Server string
+	Examples       []string `api:"Found"`
+}
+
+func (f PodsPass) say(Clock) statement {
+	return Caveat.says("pods-pass", "Other pods pass%s.", maybe(": %s", list(f.Examples))).weighs(kept)
+}
+
+var _ = register(Pods{}, PodsPass{})

@@ -102,7 +102,7 @@ func TestWhyBeginsWithTheAnswer(t *testing.T) {
 		"The connection goes to port 80/TCP.", "Cause: ", " changed policy default/db (revision 5).", "- - port: 80 + - port: 81",
 		"Undo: varve log revert 5 (", "!DIRECTION", "!apiVersion")
 	s.want("audit why -o wide"+betweenPods, 1, "denied", "The ingress policy of default/db-0", "by revision 5, ", ", by ",
-		"- - port: 80 + - port: 81", "To undo that change: varve log revert 5", "DIRECTION", "REVISION")
+		"- - port: 80 + - port: 81", "Undo: varve log revert 5", "DIRECTION", "REVISION")
 	s.allow("db", "web", 80)
 	s.want("audit why"+betweenPods, 0, "allowed since ", "np/default/db ingress[0] allows it", "(revision 6)", "- - port: 81 + - port: 80")
 	s.want("audit why -o wide"+betweenPods, 0, "allowed", "by revision 6, ", "- - port: 81 + - port: 80", "DIRECTION")
@@ -127,11 +127,11 @@ func TestUndoIsOfferedOnlyForWhatFails(t *testing.T) {
 	s.allow("db", "web", 81)
 	s.start("unrelated", "other")
 	s.want("audit why --at 6"+betweenPods, 1, "varve log revert 6")
-	s.want("audit bisect -o json"+betweenPods, 0, `"varve log revert 6"`)
+	s.want("audit bisect -o json"+betweenPods, 1, `"varve log revert 6"`)
 
 	s.allow("db", "web", 82)
 	s.want("audit why --at 6"+betweenPods, 1, "ask without --at", "!log revert")
-	s.want("audit bisect -o json"+betweenPods, 0, `"varve log revert 6 8"`)
+	s.want("audit bisect -o json"+betweenPods, 1, `"varve log revert 6 8"`)
 
 	s.allow("repair", "web", 80)
 	s.want("audit why --at 6"+betweenPods, 1, "allowed now, at revision 9", "!log revert")
@@ -147,7 +147,8 @@ func TestAWorkloadStandsForItsPods(t *testing.T) {
 	s.start(otherWeb, "web")
 	s.start("web-admin-6c9f5d7b8d-q8w2r", "admin")
 	for _, command := range []string{"audit why -o wide", "policy verdict"} {
-		s.want(command+betweenWorkloads, 0, "allowed", otherWeb, "db-0", "default/web has 2 pods. All have the same result.")
+		s.want(command+betweenWorkloads, 0, "allowed", otherWeb, "db-0")
+		s.want(command+betweenWorkloads, 0, "default/web has 2 pods. All have the same result.")
 	}
 	s.want("endpoint get web", 0, "default/web-7d4b9c6f5d-", "has 2 pods")
 	s.want("endpoint get workload:db", 0, "default/db-0")
@@ -165,7 +166,7 @@ func TestAWorkloadStandsForItsPods(t *testing.T) {
 	for _, pod := range []string{newWeb, oldWeb, otherWeb, "web-7d4b9c6f5d-zzzzz"} {
 		s.stop(pod)
 	}
-	s.want("audit bisect --all"+betweenWorkloads, 0, "absent allowed 7 ", "allowed denied 9 ", "denied allowed 12 ", "allowed absent")
+	s.want("audit bisect --all"+betweenWorkloads, 1, "absent allowed 7 ", "allowed denied 9 ", "denied allowed 12 ", "allowed absent")
 	s.want("audit why"+betweenWorkloads, 1, "workload default/web", "ask with --at 11")
 	s.want("policy verdict"+betweenWorkloads, 1, "workload default/web")
 }

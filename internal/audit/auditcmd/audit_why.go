@@ -16,6 +16,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/varve-net/varve/api"
+	"github.com/varve-net/varve/api/findingpb"
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/internal/kit/cli/cmdline"
 	"github.com/varve-net/varve/internal/kit/cli/connection"
@@ -197,6 +198,8 @@ func showSides(out *output.Printer, w *varvev1.WhyResponse) {
 		verdict := "allow"
 		if !s.Allowed {
 			verdict = "deny"
+		} else if isAudited(w, s) {
+			verdict = "audit"
 		}
 		g.Add(s.Direction, s.Subject, render.Verdict(out, verdict),
 			strings.Join(append(slices.Clone(s.PassedBy), sideReason(s)), "\n"), human.OrDash(s.Row))
@@ -207,6 +210,13 @@ func showSides(out *output.Printer, w *varvev1.WhyResponse) {
 		render.ShowLearned(out, s.Subject, s.ByName, s.Facts)
 	}
 	fmt.Fprintln(out.Stdout)
+}
+
+// isAudited reports whether only audit mode lets a direction pass.
+func isAudited(w *varvev1.WhyResponse, s *varvev1.AuditSide) bool {
+	return len(s.IsolatedBy) > 0 || slices.ContainsFunc(w.Findings, func(f *findingpb.Finding) bool {
+		return f.Kind == string(finding.Audited) && f.Direction == s.Direction
+	})
 }
 
 // isExpiry reports whether nothing but the end of a TTL has caused a flip. Its event is then the DNS response.

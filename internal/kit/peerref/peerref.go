@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
+	"slices"
 	"strings"
 
 	"github.com/varve-net/varve/fsm"
@@ -129,6 +130,18 @@ func (n Name) Pods(view fsm.View) []*fsm.Endpoint {
 		return nil
 	}
 	return workload.Pods(view, n.Ref)
+}
+
+// entities may be named without "reserved:". The other reserved identities are likely names of pods.
+var entities = []string{"world", "world-ipv4", "world-ipv6", "remote-node", "kube-apiserver"}
+
+// AsEntity returns the reserved identity that a Name stands for if no pod or node of a View has it, and else the Name itself.
+func (n Name) AsEntity(view fsm.View) Name {
+	if _, err := n.Find(view); err == nil || n.Kind != Pod || !slices.Contains(entities, n.Ref.Name) {
+		return n
+	}
+	entity, _ := Parse("reserved:" + n.Ref.Name) // each of the entities is valid
+	return entity
 }
 
 // AsKubectl returns what the Name means if it has kubectl's form [NAMESPACE/]KIND/NAME, and else the Name itself.

@@ -53,12 +53,16 @@ func Worst(view fsm.View, p Pair, ask func(Pair) (*verdict.Answer, error)) (Choi
 		return Choice{}, fmt.Errorf("to: %w", err)
 	}
 	var worst, other Choice
+	var passing []string
 	for _, pair := range pairs(sources, destinations) {
 		answer, err := ask(pair)
 		if err != nil {
 			return Choice{}, err
 		}
 		next := Choice{Pair: pair, Answer: answer}
+		if answer.Allowed() {
+			passing = append(passing, pair.From.String()+" -> "+pair.To.String())
+		}
 		switch {
 		case worst.Answer == nil || severity(answer) > severity(worst.Answer):
 			other = worst
@@ -78,6 +82,9 @@ func Worst(view fsm.View, p Pair, ask func(Pair) (*verdict.Answer, error)) (Choi
 		worst.Notes = append(worst.Notes, worst.about(finding.PodsDiffer), others)
 	case len(worst.Notes) > 0:
 		worst.Notes = append(worst.Notes, finding.PodsAgree)
+	}
+	if len(passing) > 0 && worst.Answer.Refused() {
+		worst.Notes = append(worst.Notes, finding.PodsPass{Client: worst.From.String(), Server: worst.To.String(), Examples: passing})
 	}
 	return worst, nil
 }
@@ -121,7 +128,7 @@ func members(view fsm.View, n Name) (all []member, err error) {
 	for _, e := range n.Pods(view) {
 		tables := fmt.Sprint(e.Identity, e.NamedPorts, e.AuditMode, e.IPv4.IsValid(), e.IPv6.IsValid())
 		if node, ok := view.Node(e.Node); ok {
-			tables += node.Enforcement.Setting()
+			tables += fmt.Sprint(node.Enforcement, node.AuditMode)
 		}
 		seen[tables]++
 		all = append(all, member{name: OfPod(e.Ref), sample: seen[tables] <= 2})

@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"connectrpc.com/connect"
@@ -26,6 +27,7 @@ import (
 	"github.com/varve-net/varve/internal/kit/cli/render"
 	"github.com/varve-net/varve/internal/x/input"
 	"github.com/varve-net/varve/internal/x/yamltext"
+	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/policy"
 	"github.com/varve-net/varve/policy/policytest"
 )
@@ -66,7 +68,7 @@ func policyList(conn *connection.Connection, out *output.Printer) *cobra.Command
 					g := output.NewGrid("KIND", "NAMESPACE", "NAME", "REVISION", "RULES", "ENDPOINTS").Optional("REVISION", "RULES")
 					for _, p := range r.Policies {
 						g.Add(policy.KindName(p.Ref.GetKind()), human.OrDash(p.Ref.GetNamespace()), p.Ref.GetName(),
-							human.Number(p.Revision), human.Number(render.RuleCount(p.Specs)), human.Number(p.ClusterEndpoints))
+							human.Number(p.Revision), human.Number(render.RuleCount(p.Specs)), human.Number(p.ClusterEndpoints)+auditNote(p))
 					}
 					out.PrintGrid(g, "no policies")
 				})
@@ -111,6 +113,14 @@ Show one policy. With -o yaml or -o json it prints the manifest as it was applie
 	return namespaced.WithFlag(conn, out, cmdline.WithAt(out, out.WithFlag(cmd), &at), namespaced.Default)
 }
 
+// auditNote follows the endpoints of a policy that only reports what it would drop.
+func auditNote(p *varvev1.Policy) string {
+	if slices.ContainsFunc(p.GetSpecs(), (*eventpb.PolicySpec).GetAudit) {
+		return " (audit mode: not enforced)"
+	}
+	return ""
+}
+
 func showPolicy(out *output.Printer, p *varvev1.Policy) error {
 	g := output.NewGrid()
 	g.Add("Kind", policy.KindName(p.GetRef().GetKind()))
@@ -124,7 +134,7 @@ func showPolicy(out *output.Printer, p *varvev1.Policy) error {
 		if others := int(p.GetClusterEndpoints()) - len(p.GetEndpoints()); others > 0 {
 			names = strings.TrimPrefix(fmt.Sprintf("%s, and %d on other nodes", names, others), ", and ")
 		}
-		g.Add("Endpoints", human.OrDash(names))
+		g.Add("Endpoints", human.OrDash(names)+auditNote(p))
 	}
 	out.PrintGrid(g, "")
 	if p.GetManifest() == "" {

@@ -64,8 +64,9 @@ as shop/{app=web} takes their place. With --cluster, --socket, --server, --conte
 connections would have been cut. With --at, they are laid over the cluster of that moment,
 and no flows are tested.
 
-Exit codes: 0 no connection changes, 1 one does, 2 the input is invalid, 3 the cluster
-cannot be asked, 4 none is known to change, but varve could not judge or see everything.`,
+Exit codes: 0 nothing changes, 1 a connection does, or an object that varve cannot judge,
+2 the input is invalid, 3 the cluster cannot be asked, 4 nothing is known to change, but
+flows or events are missing.`,
 		Example: `
   varve policy diff old.yaml new.yaml
   varve policy diff main HEAD -o markdown

@@ -44,12 +44,13 @@ func (r *diffReport) differs() bool {
 	return mayDiffer || r.changes() || slices.ContainsFunc(r.others, (*diffReport).differs)
 }
 
-// report returns what the diff says of all environments.
+// report returns what the diff says of all environments. An object that varve cannot judge is listed only if it differs.
 func (r *diffReport) report() finding.Report {
-	out := finding.Report{Broken: r.changes()}
+	var out finding.Report
 	for _, one := range r.all() {
 		out.Gaps = append(out.Gaps, one.undecided()...)
 	}
+	out.Broken = r.changes() || len(out.Gaps) > 0
 	out.Gaps = append(out.Gaps, r.flows.Gaps...)
 	return out
 }

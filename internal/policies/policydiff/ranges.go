@@ -9,6 +9,7 @@ import (
 
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/x/iprange"
 	"github.com/varve-net/varve/policy"
 )
 
@@ -63,7 +64,7 @@ func ranges(policies [2][]*policy.Policy, names map[netip.Prefix]string) (out []
 				break
 			}
 			if inner.Contains(addr) {
-				addr = lastAddr(inner).Next()
+				addr = iprange.Last(inner).Next()
 			}
 		}
 		if p.Contains(addr) && p != mapped {
@@ -121,15 +122,6 @@ func forAddresses(p *policy.Policy, addrs []netip.Addr) *policy.Policy {
 		out.Specs[i].Rules = rules
 	}
 	return out
-}
-
-func lastAddr(p netip.Prefix) netip.Addr {
-	b := p.Addr().AsSlice()
-	for bit := p.Bits(); bit < len(b)*8; bit++ {
-		b[bit/8] |= 0x80 >> (bit % 8)
-	}
-	addr, _ := netip.AddrFromSlice(b)
-	return addr
 }
 
 func within(inner, outer netip.Prefix) bool {

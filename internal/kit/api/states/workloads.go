@@ -12,7 +12,7 @@ import (
 	"github.com/varve-net/varve/log"
 )
 
-// MarkWorkloads finds out which ends of a connection name workloads in a View, also as deploy/NAME.
+// MarkWorkloads finds out which ends of a connection name workloads in a View, also as deploy/NAME, or entities.
 func (r *Reader) MarkWorkloads(ctx context.Context, view fsm.View, ends peerref.Pair) (peerref.Pair, error) {
 	for _, n := range []*peerref.Name{&ends.From, &ends.To} {
 		*n = n.AsKubectl(view)
@@ -23,6 +23,7 @@ func (r *Reader) MarkWorkloads(ctx context.Context, view fsm.View, ends peerref.
 		if isWorkload {
 			*n = peerref.OfWorkload(n.Ref)
 		}
+		*n = n.AsEntity(view)
 	}
 	return ends, nil
 }

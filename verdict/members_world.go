@@ -1,0 +1,158 @@
+package verdict
+
+import (
+	"cmp"
+	"net/netip"
+	"slices"
+
+	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/x/iprange"
+	"github.com/varve-net/varve/policy"
+)
+
+// notOfMachines are the ranges from which no other machine opens a connection: "this network", loopback, IPv6 link-local and
+// multicast (RFC 6890, RFC 4291).
+var notOfMachines = []netip.Prefix{
+	netip.MustParsePrefix("0.0.0.0/8"),
+	netip.MustParsePrefix("127.0.0.0/8"),
+	netip.MustParsePrefix("224.0.0.0/3"),
+	netip.MustParsePrefix("::/8"),
+	netip.MustParsePrefix("fe80::/10"),
+	netip.MustParsePrefix("ff00::/8"),
+}
+
+// worldMembers returns one address for each range that a rule names, outside the narrower ranges and the cluster.
+func worldMembers(view fsm.View, q Question, a *Answer) (all []member) {
+	inside := slices.Concat(notOfMachines, clusterRanges(view))
+	named := namedRanges(view, a)
+	for _, everything := range []netip.Addr{netip.IPv4Unspecified(), netip.IPv6Unspecified()} {
+		named = append(named, netip.PrefixFrom(everything, 0))
+	}
+	isInside := map[netip.Prefix]bool{}
+	for _, p := range inside {
+		isInside[p] = true
+	}
+	// In this order, the narrower ranges of each one follow it.
+	ranges := slices.Concat(named, inside)
+	slices.SortFunc(ranges, func(x, y netip.Prefix) int {
+		return cmp.Or(x.Addr().Compare(y.Addr()), cmp.Compare(x.Bits(), y.Bits()))
+	})
+	ranges = slices.Compact(ranges)
+	var skipped netip.Prefix
+	for i, p := range ranges {
+		switch {
+		case skipped.Contains(p.Addr()):
+		case isInside[p]:
+			skipped = p
+		case hasFamily(view, q, a, p.Addr().Is6()):
+			if addr, ok := firstFree(p, ranges[i+1:]); ok {
+				all = append(all, member{Party{Addr: addr}, rangeName(p, ranges[i+1:], isInside)})
+			}
+		}
+	}
+	return all
+}
+
+// firstFree returns the first address of a range that none of the following ranges has.
+func firstFree(p netip.Prefix, following []netip.Prefix) (netip.Addr, bool) {
+	addr := p.Addr()
+	for _, hole := range following {
+		if !p.Contains(addr) || addr.Less(hole.Addr()) {
+			break
+		}
+		if hole.Contains(addr) {
+			addr = iprange.Last(hole).Next()
+		}
+	}
+	return addr, p.Contains(addr)
+}
+
+// rangeName says "the rest of" a range if a rule names a part of it.
+func rangeName(p netip.Prefix, following []netip.Prefix, isInside map[netip.Prefix]bool) string {
+	for _, part := range following {
+		if !p.Contains(part.Addr()) {
+			break
+		}
+		if !isInside[part] {
+			return "the rest of " + p.String()
+		}
+	}
+	return p.String()
+}
+
+// hasFamily reports whether a question about the world can have an address family.
+func hasFamily(view fsm.View, q Question, a *Answer, v6 bool) bool {
+	if _, ok := q.reserved().address(v6); !ok {
+		return false
+	}
+	if a.Service == nil || q.To.Addr.IsValid() {
+		return true // the other end's addresses decide
+	}
+	x, ok := view.Service(a.Service.Ref)
+	if !ok || len(x.ClusterIPs) == 0 {
+		return !v6
+	}
+	return slices.ContainsFunc(x.ClusterIPs, func(addr netip.Addr) bool { return addr.Is6() == v6 })
+}
+
+// namedRanges returns the CIDRs of the policies and the service that may decide an answer, and what its client has learned.
+func namedRanges(view fsm.View, a *Answer) (all []netip.Prefix) {
+	namespaces := map[string]bool{"": true}
+	for _, b := range append([]*Answer{a}, Backends(a)...) {
+		if pod := cmp.Or(b.From.Endpoint, b.To.Endpoint); pod != nil {
+			namespaces[pod.Ref.Namespace] = true
+		}
+	}
+	if a.Service != nil {
+		if x, ok := view.Service(a.Service.Ref); ok {
+			all = slices.Clone(x.SourceRanges)
+			namespaces[x.Ref.Namespace] = true
+		}
+	}
+	for p := range view.Policies() {
+		if !namespaces[p.Ref.Namespace] {
+			continue
+		}
+		p.RefersTo(func(peer *policy.Peer) bool {
+			all = append(append(all, peer.CIDR), peer.Except...)
+			return false
+		})
+	}
+	if client := a.From.Endpoint; client != nil {
+		for n := range view.NamesOf(client.Ref) {
+			for _, learned := range n.Addresses {
+				all = append(all, only(learned.Addr))
+			}
+		}
+	}
+	return validRanges(all)
+}
+
+// clusterRanges returns the addresses of nodes, pods and services. They are not the world.
+func clusterRanges(view fsm.View) []netip.Prefix {
+	all := []netip.Prefix{view.Settings().ServiceIPv4, view.Settings().ServiceIPv6}
+	for n := range view.Nodes() {
+		if n.Left {
+			continue
+		}
+		all = append(all, n.EndpointCIDRs...)
+		for _, addr := range slices.Concat(n.Addresses, n.LocalAddresses) {
+			all = append(all, only(addr))
+		}
+	}
+	for e := range view.AllEndpoints() {
+		all = append(all, only(e.IPv4), only(e.IPv6))
+	}
+	return validRanges(all)
+}
+
+func only(addr netip.Addr) netip.Prefix { return netip.PrefixFrom(addr, addr.BitLen()) }
+
+func validRanges(all []netip.Prefix) (valid []netip.Prefix) {
+	for _, p := range all {
+		if p.IsValid() {
+			valid = append(valid, p.Masked())
+		}
+	}
+	return valid
+}
