@@ -326,8 +326,8 @@ func (s *SeenEvidence) addIncomplete(r *EvidenceReport) {
 		case record.Silent:
 			f.Kind, f.Detail = finding.FlowsMissing, "its agent does not answer"
 			if s.hasClient(node) {
-			r.Silent = append(r.Silent, node)
-}
+				r.Silent = append(r.Silent, node)
+			}
 		case record.Problem != "":
 			f.Kind, f.Detail = finding.FlowsMissing, record.Problem
 		case slices.ContainsFunc(record.Gaps, isGap):
