@@ -217,7 +217,7 @@ func TestRevert(t *testing.T) {
 
 	restoredIs(t, restoredText(k.revert(t, applied-1)),
 		fmt.Sprintf("...service/shop/web has changed since: at revision %d (service-deleted, ", deleted))
-	restoredIs(t, restoredText(k.revert(t, applied-1)), "...) by unix:uid=")
+	restoredIs(t, restoredText(k.revert(t, applied-1)), "...) by root")
 	restoredIs(t, restoredText(k.Snapshots.Revert(t.Context(), connect.NewRequest(&varvev1.RevertRequest{
 		Revision: applied, Alone: true, DryRun: true,
 	}))), "deleted service/mail/smtp")

@@ -1,4 +1,4 @@
-// Package author names the actors of changes in Kubernetes. The name says what proves the author. A client chooses only
+// Package author names the actors of changes. The name says what proves the author. In Kubernetes, a client chooses only
 // the text after "kubernetes:", so it cannot imitate the other names.
 package author
 
@@ -43,7 +43,7 @@ func Kind(actor string) string {
 	return ""
 }
 
-// Text returns an actor for people, with its kind.
+// Text returns an actor for people, with its kind. It uses only the names that the actor has.
 func Text(actor string) string {
 	switch Kind(actor) {
 	case KindUser:
@@ -53,5 +53,5 @@ func Text(actor string) string {
 	case KindUnknown:
 		return "unknown (in Kubernetes)"
 	}
-	return actor
+	return callerText(actor)
 }

@@ -17,7 +17,7 @@ func TestEndpointChangesAtAnyNode(t *testing.T) {
 	w.Prints(n1, "endpoint get web", "tier=front")
 	w.Prints(n1, "endpoint config web PolicyAuditMode=Enabled", "Enabled")
 	w.Prints(n2, "endpoint config web", "Enabled")
-	w.Prints(n1, "log tail --actor via=n1", "endpoint-updated", "unix:uid=")
+	w.Prints(n1, "log tail --actor via=n1", "endpoint-updated", "root")
 	if out, code := w.exitOf(n2, "endpoint", "label", "db", "tier=back"); code == 0 || !strings.Contains(out, "call a voter") {
 		t.Errorf("at a worker, exit code %d: %s", code, out)
 	}

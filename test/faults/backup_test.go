@@ -54,7 +54,7 @@ func TestOlderStateDirectory(t *testing.T) {
 	if !n.up(a) {
 		t.Fatalf("the agent ended:\n%s", a.Log())
 	}
-	if out := n.mustCLI("log", "read", "--kind", "backup-restored"); !strings.Contains(out, "uid=0") {
+	if out := n.mustCLI("log", "read", "--kind", "backup-restored"); !strings.Contains(out, "root") {
 		t.Errorf("the log does not say who confirmed:\n%s", out)
 	}
 	for what, chain := range map[string][]byte{"with what it saw": seen.Msg.Chain, "without": nil} {

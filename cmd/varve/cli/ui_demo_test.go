@@ -30,8 +30,8 @@ func TestTheQuestionsOfTheRecordedIncidentHaveAnswers(t *testing.T) {
 		}
 	}
 	answers := [][]string{
-		{"Policy shop/db wants a client with tier=backend", "Cause: tls:name=db-team", "Undo: varve log revert"},
-		{"tls:name=db-team", "allowed denied"},
+		{"Policy shop/db wants a client with tier=backend", "Cause: db-team (certificate ", "Undo: varve log revert"},
+		{"db-team (certificate ", "allowed denied"},
 		{"shop/app=billing shop/app=db 5432/tcp denied allowed"},
 	}
 	if len(questions) != len(answers) {

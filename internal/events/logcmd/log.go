@@ -50,7 +50,7 @@ it. With -o json a record is one line of JSON, with -o yaml one document.`, `
 func withFilter(cmd *cobra.Command, f *varvev1.Filter) {
 	cmd.Flags().StringSliceVar(&f.Kinds, "kind", nil, "only these kinds, e.g. policy-set")
 	cmd.Flags().StringSliceVar(&f.StreamPrefixes, "stream", nil, "only these streams, and streams below them, e.g. policy or endpoint/shop")
-	cmd.Flags().StringSliceVar(&f.Actors, "actor", nil, "only events of actors whose name has this as a whole part, e.g. uid=1000")
+	cmd.Flags().StringSliceVar(&f.Actors, "actor", nil, "only events of actors whose name has this as a whole part, e.g. uid=1000 or anna")
 	cmd.Flags().BoolVar(&f.Related, "related", false,
 		"also events of other kinds and streams that may have changed the same objects, e.g. a removed node")
 	_ = cmd.RegisterFlagCompletionFunc("actor", cobra.NoFileCompletions)

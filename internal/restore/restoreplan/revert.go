@@ -10,6 +10,7 @@ import (
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/x/units"
 	"github.com/varve-net/varve/log"
+	"github.com/varve-net/varve/log/author"
 	"github.com/varve-net/varve/log/eventpb"
 )
 
@@ -260,6 +261,6 @@ func (r *Revert) changedSince(ctx context.Context, past Past, until log.Revision
 	}
 	return fmt.Errorf("%w: %s has changed since: at revision %d (%s, %s) by %s; "+
 		"%s, or overwrite them with `varve snapshot restore --at %d --only %s`",
-		ErrRefused, o.Stream, differs, e.kind, time.Unix(0, e.timeNS).UTC().Format(units.EventTime), e.Actor.GetName(),
+		ErrRefused, o.Stream, differs, e.kind, time.Unix(0, e.timeNS).UTC().Format(units.EventTime), author.Text(e.Actor.GetName()),
 		advice, r.Before.Revision(), o.Stream)
 }

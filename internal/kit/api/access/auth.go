@@ -89,7 +89,7 @@ func (a Authenticator) Identify(ctx context.Context, c net.Conn) context.Context
 	cred, login := socket.Caller(c) // an unknown caller is refused
 	p.Actor, p.err = a.actor(cred)
 	if p.err == nil {
-		p.Actor.Name += login
+		p.Actor.Name += login + userNames(cred.Uid, login)
 	}
 	return WithPeer(ctx, &p)
 }
