@@ -24,6 +24,9 @@ func main() {
 	if run, ok := plugins[filepath.Base(os.Args[0])]; ok {
 		os.Exit(run(ctx))
 	}
+	if os.Args[0] == cli.ScriptPath {
+		os.Exit(cli.RunForScript(ctx, os.Args[1:], os.Stdin, os.Stdout, os.Stderr))
+	}
 	switch filepath.Base(os.Args[0]) {
 	case "kubectl-varve":
 		os.Exit(cli.RunKubectl(ctx, os.Args[1:], os.Stdin, os.Stdout, os.Stderr))

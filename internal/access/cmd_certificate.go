@@ -142,7 +142,7 @@ func issue(ctx context.Context, c *api.Client, out *output.Printer, req *varvev1
 	}
 	issued := resp.Msg.Certificate
 	if target == "-" {
-		_, err = out.Stdout.Write(bundle)
+		_, err = out.Data.Write(bundle)
 	} else {
 		err = save(target, bundle)
 	}

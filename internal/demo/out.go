@@ -11,7 +11,7 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"golang.org/x/sys/unix"
+	"github.com/varve-net/varve/internal/kit/cli/output"
 )
 
 // printer prints the demo's output. It is safe for concurrent use.
@@ -26,16 +26,7 @@ type printer struct {
 }
 
 func newPrinter(w io.Writer, noColour bool) *printer {
-	return &printer{w: w, colour: !noColour && os.Getenv("NO_COLOR") == "" && isTerminal(w), began: time.Now()}
-}
-
-func isTerminal(w io.Writer) bool {
-	f, ok := w.(*os.File)
-	if !ok {
-		return false
-	}
-	_, err := unix.IoctlGetTermios(int(f.Fd()), unix.TCGETS)
-	return err == nil
+	return &printer{w: w, colour: !noColour && os.Getenv("NO_COLOR") == "" && output.IsTerminal(w), began: time.Now()}
 }
 
 // Styles of text: codes of ANSI SGR.

@@ -83,7 +83,7 @@ the rest.`,
 // same is the text for a result without any difference.
 func printRestored(out *output.Printer, r *varvev1.RestoreSnapshotResponse, what, same string) {
 	if r.KubernetesManifests != "" {
-		fmt.Fprint(out.Stdout, r.KubernetesManifests)
+		fmt.Fprint(out.Data, r.KubernetesManifests)
 		for _, s := range r.Streams {
 			fmt.Fprintf(out.Stderr, "%s %s\n", s.Action, s.Stream)
 		}

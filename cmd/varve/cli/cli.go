@@ -39,8 +39,6 @@ type app struct {
 	// newMachine makes the commands that need Linux, or their substitutes.
 	newMachine func(out *output.Printer, agentConfig string) machine
 	machine    machine // what newMachine has made
-	// rename writes the commands in a text as the user must type them.
-	rename func(string) string
 
 	// unknownCmdErr is the error if `varve help` was called for a command that does not exist.
 	unknownCmdErr error
@@ -59,7 +57,6 @@ func newApp(stdin io.Reader, stdout, stderr io.Writer) *app {
 		conn:        connection.New(out, serveArchive),
 		agentConfig: "/etc/varve/config.yaml",
 		newMachine:  thisMachine,
-		rename:      func(text string) string { return text },
 	}
 }
 
@@ -88,7 +85,7 @@ func (a *app) report(ctx context.Context, err error) int {
 		return exit.Yes
 	}
 	message, code := exit.Explain(ctx, err)
-	for line := range strings.Lines(a.rename(a.stdin.nameIn(message))) {
+	for line := range strings.Lines(a.stdin.nameIn(message)) {
 		fmt.Fprintf(a.out.Stderr, "varve: %s\n", strings.TrimRight(line, "\n"))
 	}
 	return code
@@ -100,20 +97,14 @@ varve is an eBPF CNI: it connects containers, enforces network policy and load-b
 services. Its whole state is one replicated log of events, from which it computes its BPF maps.
 
 Exit codes: 0 yes or success, 1 the answer is no, 2 wrong usage, 3 the agent cannot be
-reached, or something broke, 4 varve could not see something that may change the answer.`, `
-  varve agent
-  varve endpoint add web --netns web --labels app=web
-  varve policy apply -f web.yaml
-  varve status --verify
-
-  varve log append event.json
-  varve audit why --from web --to db --port 5432
-  varve log follow --server 192.0.2.1 /srv/audit
-  varve snapshot restore --at -10m`)
+reached, or something broke, 4 varve could not see something that may change the answer.`, "")
+	if a.out.Commands.Program != "" {
+		root.Annotations = map[string]string{cobra.CommandDisplayNameAnnotation: pluginName}
+	}
 	root.SilenceErrors, root.SilenceUsage = true, true
 	root.SetIn(a.stdin)
 	root.Version = version.String()
-	root.SetOut(versionWriter{a.out.Stdout, root})
+	root.SetOut(versionWriter{a.out.Data, root})
 	root.SetErr(a.out.Stderr)
 	root.SetFlagErrorFunc(func(cmd *cobra.Command, err error) error {
 		return cmp.Or(cmdline.UnknownCommand(cmd), explainNoAt(cmd, err), cmdline.FlagError(err))
@@ -121,10 +112,10 @@ reached, or something broke, 4 varve could not see something that may change the
 	root.SetHelpFunc(func(cmd *cobra.Command, _ []string) {
 		if a.unknownCmdErr = cmdline.UnknownCommand(cmd); a.unknownCmdErr == nil {
 			cmd.Flags().VisitAll(cmdline.HideZeroDuration)
-			printHelp(cmd)
+			a.printHelp(cmd)
 		}
 	})
-	root.SetUsageFunc(printUsage)
+	root.SetUsageFunc(a.printUsage)
 	root.SetHelpCommand(helpCommand())
 	a.conn.AddFlags(root)
 	root.PersistentFlags().BoolVar(&a.out.NoColor, "no-color", false, "print without colours, as if NO_COLOR were set")
@@ -132,6 +123,7 @@ reached, or something broke, 4 varve could not see something that may change the
 	a.machine = a.newMachine(a.out, a.agentConfig)
 	addCommands(root, a.conn, a.out, a.machine)
 	a.prepareCommand(root)
+	a.out.Commands.Names = wordsAfterProgram(root)
 	return root
 }
 
@@ -144,6 +136,7 @@ func (a *app) prepareCommand(cmd *cobra.Command) {
 		cmd.RunE = func(c *cobra.Command, args []string) error {
 			a.running = true
 			a.windsDown.Store(windsDown(commandName(c)))
+			a.out.OnlyData = printsData(commandName(c))
 			a.conn.WholeLog = slices.Contains(commandsThatVerify, commandName(c))
 			a.conn.OnlyLog = slices.Contains(commandsOfTheLog, commandName(c))
 			a.conn.WithFlows = slices.Contains(commandsWithFlows, commandName(c))

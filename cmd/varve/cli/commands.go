@@ -13,18 +13,18 @@ import (
 	"github.com/varve-net/varve/internal/kit/feature"
 )
 
-// sections are the sections of the help text, in their order.
+// sections are the lines of the list of all commands, in their order.
 var sections = []struct {
 	id    feature.Section
 	title string
 }{
-	{feature.SectionUses, "The four uses of the log (append, audit, follow, restore):"},
-	{feature.SectionRun, "Run:"},
-	{feature.SectionCluster, "Many machines:"},
-	{feature.SectionFolder, "A folder of manifests:"},
-	{feature.SectionChange, "Connect and protect:"},
-	{feature.SectionLook, "Look inside:"},
-	{feature.SectionOther, "Other:"},
+	{feature.SectionUses, "The log"},
+	{feature.SectionRun, "Run"},
+	{feature.SectionCluster, "Clusters"},
+	{feature.SectionFolder, "Manifests"},
+	{feature.SectionChange, "Workloads"},
+	{feature.SectionLook, "Inspect"},
+	{feature.SectionOther, "Other"},
 }
 
 // addCommands adds the commands of all features to the root, and those that belong to none.

@@ -4,10 +4,10 @@ import (
 	"cmp"
 	"fmt"
 	"io"
-	"os"
 	"strings"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"github.com/varve-net/varve/internal/kit/cli/cmdline"
 	"github.com/varve-net/varve/internal/kit/cli/output"
@@ -17,17 +17,34 @@ import (
 // linker would have to keep all exported methods of all types.
 
 // printHelp prints what a command does, and its usage. Lines are broken at the terminal's width.
-func printHelp(cmd *cobra.Command) {
+func (a *app) printHelp(cmd *cobra.Command) {
+	a.out.Format = output.Table
+	w := a.helpWriter(cmd)
 	if text := cmp.Or(cmd.Long, cmd.Short); text != "" {
-		fmt.Fprint(cmd.OutOrStdout(), wrapText(text, min(cmp.Or(output.WidthOf(os.Stdout), 80), 100)), "\n\n")
+		width := min(cmp.Or(output.WidthOf(w), 80), 100)
+		fmt.Fprint(w, wrapText(a.out.Commands.RenameInHelp(text), width), "\n\n")
 	}
 	if cmd.Runnable() || cmd.HasSubCommands() {
-		fmt.Fprint(cmd.OutOrStdout(), cmd.UsageString())
+		fmt.Fprintln(w, a.usage(cmd, output.WidthOf(w)))
 	}
 }
 
-// printUsage prints the syntax, examples, subcommands and flags of a command.
-func printUsage(cmd *cobra.Command) error {
+// helpWriter returns standard output, unless the command has chosen standard error.
+func (a *app) helpWriter(cmd *cobra.Command) io.Writer {
+	if cmd.OutOrStdout() == a.out.Stderr {
+		return a.out.Stderr
+	}
+	return a.out.Stdout
+}
+
+func (a *app) printUsage(cmd *cobra.Command) error {
+	w := a.helpWriter(cmd)
+	_, err := fmt.Fprintln(w, a.usage(cmd, output.WidthOf(w)))
+	return err
+}
+
+// usage returns the syntax, examples, subcommands and flags of a command. width is 0 for no limit.
+func (a *app) usage(cmd *cobra.Command, width int) string {
 	// This comes first, since only then does UseLine know of the inherited flags.
 	local, inherited := flagSections(cmd), cmd.InheritedFlags()
 	var sections []string
@@ -49,27 +66,35 @@ func printUsage(cmd *cobra.Command) error {
 	if len(cmd.Aliases) > 0 {
 		add("Aliases:", "  "+cmd.NameAndAliases())
 	}
-	add("Examples:", cmd.Example)
-	for _, g := range cmd.Groups() {
-		add(g.Title, commandList(cmd, g.ID))
+	add("Examples:", a.out.Commands.RenameInHelp(cmd.Example))
+	if cmd.HasParent() {
+		add("Available Commands:", commandList(cmd))
+	} else {
+		for _, task := range dailyTasks {
+			add(task.title, task.list(cmd))
+		}
+		add("All commands:", commandIndex(cmd))
 	}
-	add("Available Commands:", commandList(cmd, ""))
 	for _, section := range local {
-		add(section.title+":", section.flags.FlagUsagesWrapped(output.WidthOf(os.Stdout)))
+		add(section.title+":", a.flagUsages(section.flags, width))
 	}
-	add("Global Flags:", inherited.FlagUsagesWrapped(output.WidthOf(os.Stdout)))
+	add("Global Flags:", a.flagUsages(inherited, width))
 	if isGroup {
 		sections = append(sections, fmt.Sprintf(`Use "%s [command] --help" for more information about a command.`, cmd.CommandPath()))
 	}
-	_, err := fmt.Fprintln(cmd.OutOrStderr(), strings.Join(sections, "\n\n"))
-	return err
+	return strings.Join(sections, "\n\n")
 }
 
-// commandList returns a line for each subcommand in a section of the help text.
-func commandList(cmd *cobra.Command, section string) string {
+func (a *app) flagUsages(flags *pflag.FlagSet, width int) string {
+	flags.VisitAll(func(f *pflag.Flag) { f.Usage = a.out.Commands.RenameInHelp(f.Usage) })
+	return flags.FlagUsagesWrapped(width)
+}
+
+// commandList returns a line for each subcommand.
+func commandList(cmd *cobra.Command) string {
 	var lines strings.Builder
 	for _, c := range cmd.Commands() {
-		if c.GroupID == section && (c.IsAvailableCommand() || c.Name() == "help") {
+		if c.IsAvailableCommand() {
 			fmt.Fprintf(&lines, "  %-*s %s\n", c.NamePadding(), c.Name(), c.Short)
 		}
 	}

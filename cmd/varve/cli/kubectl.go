@@ -15,12 +15,32 @@ import (
 	"github.com/varve-net/varve/internal/bugtool"
 	"github.com/varve-net/varve/internal/kit/cli/exit"
 	"github.com/varve-net/varve/internal/kit/cli/namespaced"
+	"github.com/varve-net/varve/internal/kit/cli/output"
 	"github.com/varve-net/varve/internal/kubernetes"
 	"github.com/varve-net/varve/internal/x/input"
 )
 
-// commandInText finds where an example or a quoted command begins.
-var commandInText = regexp.MustCompile("(?m)(^ +|`|\\| )varve ")
+const pluginName = "kubectl varve"
+
+// commandsWithoutPlugin start a process on a machine, so texts name them without kubectl.
+var commandsWithoutPlugin = []string{"agent", "dns-proxy", "cni", "demo"}
+
+// ScriptPath is the path by which the script deploy/kubernetes/kubectl-varve starts the program in its pod. The path is
+// the sign for that, because `kubectl exec` cannot set a variable, and a pod of an older release refuses a new flag.
+const ScriptPath = "/./varve"
+
+// RunForScript is [Run] for a user who has typed `kubectl varve`.
+func RunForScript(ctx context.Context, args []string, stdin io.Reader, stdout, stderr io.Writer) int {
+	kubernetes.ResolveServiceNames()
+	a := newApp(stdin, stdout, stderr)
+	a.namePlugin()
+	return a.run(ctx, args)
+}
+
+// namePlugin lets the commands in all texts begin with `kubectl varve`.
+func (a *app) namePlugin() {
+	a.out.Commands.Program, a.out.Commands.Fixed = pluginName, commandsWithoutPlugin
+}
 
 // RunKubectl is [Run] for the plugin `kubectl varve`.
 func RunKubectl(ctx context.Context, args []string, stdin io.Reader, stdout, stderr io.Writer) int {
@@ -41,21 +61,34 @@ type plugin struct {
 func newPlugin(stdin io.Reader, stdout, stderr io.Writer) (*plugin, *cobra.Command) {
 	p := &plugin{stdin: stdin}
 	p.app = newApp(p.stdin, stdout, stderr)
-	p.rename = func(text string) string { return commandInText.ReplaceAllString(text, "${1}kubectl varve ") }
+	p.namePlugin()
 	p.conn.Kubernetes = p.open
 	root := p.root()
-	root.Annotations = map[string]string{cobra.CommandDisplayNameAnnotation: "kubectl varve"}
-	p.renameInHelp(root)
 	p.line.AddFlags(root)
 	return p, root
 }
 
-func (p *plugin) renameInHelp(cmd *cobra.Command) {
-	cmd.Long, cmd.Example = p.rename(cmd.Long), p.rename(cmd.Example)
-	for _, sub := range cmd.Commands() {
-		p.renameInHelp(sub)
+// program returns the start of a command that reaches the same cluster and node as this one.
+func (p *plugin) program() string {
+	words := []string{pluginName}
+	flags := [][2]string{{"--kubeconfig", p.line.Flags.Kubeconfig}, {"--context", p.line.Flags.Context}, {"--on-node", p.line.Node}}
+	for _, flag := range flags {
+		if flag[1] != "" {
+			words = append(words, flag[0], shellWord(flag[1]))
+		}
 	}
+	return strings.Join(words, " ")
 }
+
+// shellWord quotes a text if a shell would change it.
+func shellWord(text string) string {
+	if plainWord.MatchString(text) {
+		return text
+	}
+	return "'" + strings.ReplaceAll(text, "'", `'\''`) + "'"
+}
+
+var plainWord = regexp.MustCompile(`^[\w@%+=:,./-]+$`)
 
 func (p *plugin) runLine(ctx context.Context, root *cobra.Command, args []string) error {
 	completes := len(args) > 1 && args[0] == cobra.ShellCompRequestCmd
@@ -65,6 +98,9 @@ func (p *plugin) runLine(ctx context.Context, root *cobra.Command, args []string
 	}
 	if err := p.line.Parse(root, words); err != nil {
 		return exit.Usagef("%w", err)
+	}
+	if p.line.Value("help") == "" {
+		p.out.Commands.Program = p.program()
 	}
 	p.route = kubernetes.KubectlRoute{Line: &p.line, Home: os.Getenv("VARVE_NAMESPACE"), Warn: p.out.Warn}
 	defer p.route.Close()
@@ -80,7 +116,7 @@ func (p *plugin) runLine(ctx context.Context, root *cobra.Command, args []string
 	case p.line.Command() == "bugtool" && p.line.Value("help")+p.line.Value("log")+p.line.Value("server") == "":
 		return p.bugtool(ctx, p.line.Args(namespace))
 	case p.line.RunsInPod():
-		return p.runInPod(ctx, p.line.PodArgs(namespace), p.out.Stdout)
+		return p.runInPod(ctx, p.line.PodArgs(namespace), p.podOutput())
 	}
 	err := p.execute(ctx, root, p.line.Args(namespace))
 	if err == nil && p.line.Command() == "ui link" {
@@ -95,6 +131,15 @@ func (p *plugin) open(ctx context.Context) (http.RoundTripper, error) {
 		return nil, p.noCluster
 	}
 	return p.route.Open(ctx)
+}
+
+// podOutput returns the writer for the standard output of a command in the pod, which knows neither the terminal nor the plugin.
+func (p *plugin) podOutput() io.Writer {
+	format := cmp.Or(p.line.Value("output"), output.Table)
+	if printsData(p.line.Command()) || (format != output.Table && format != "wide") {
+		return p.out.Data
+	}
+	return p.out.Stdout
 }
 
 func (p *plugin) runInPod(ctx context.Context, args []string, stdout io.Writer) error {
@@ -117,7 +162,7 @@ func (p *plugin) bugtool(ctx context.Context, args []string) error {
 	force := p.line.Value("force") == "true"
 	err := p.out.WriteFile(file, force, func(w io.Writer) error { return p.runInPod(ctx, append(args, "--file=-"), w) })
 	if err == nil && file != input.StdinPath {
-		fmt.Fprintln(p.out.Stdout, file)
+		fmt.Fprintln(p.out.Data, file)
 	}
 	return err
 }

@@ -23,7 +23,7 @@ func TestKubectlPluginAsksAllNodes(t *testing.T) {
 		cmd := exec.CommandContext(t.Context(), "/bin/sh",
 			append([]string{"../../../deploy/kubernetes/kubectl-varve"}, strings.Fields(given)...)...)
 		cmd.Env = []string{"PATH=" + dir}
-		if out, err := cmd.Output(); err != nil || !strings.HasSuffix(string(out), " /varve "+want+"\n") {
+		if out, err := cmd.Output(); err != nil || !strings.HasSuffix(string(out), " "+ScriptPath+" "+want+"\n") {
 			t.Errorf("%s: %q, %v; want %s", given, out, err, want)
 		}
 	}

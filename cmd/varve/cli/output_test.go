@@ -50,7 +50,7 @@ func terminal(t *testing.T, columns uint16, run func(*os.File)) string {
 	return <-seen
 }
 
-// TestTablesFit checks that all tables fit into 80 columns, and that -o wide prints the same as into a pipe.
+// TestTablesFit checks that all tables fit into 80 columns, and that -o wide has all columns of a pipe.
 func TestTablesFit(t *testing.T) {
 	t.Setenv("NO_COLOR", "1")
 	f := everything(t)
@@ -73,12 +73,13 @@ func TestTablesFit(t *testing.T) {
 				t.Errorf("%s: a line of %d characters: %s", command, n, line)
 			}
 		}
-		head := func(s string) string {
-			line, _, _ := strings.Cut(s, "\n")
-			return strings.Join(strings.Fields(line), " ")
-		}
-		if wide, piped := show(append(args, "-o", "wide")...), varve(t, f, "", args...).stdout; head(wide) != head(piped) {
-			t.Errorf("%s -o wide begins with %q, a pipe with %q", command, head(wide), head(piped))
+		wide := show(append(args, "-o", "wide")...)
+		wantFit(t, command+" -o wide", wide)
+		header, _, _ := strings.Cut(varve(t, f, "", args...).stdout, "\n")
+		for column := range strings.FieldsSeq(header) {
+			if !strings.Contains(wide, column) {
+				t.Errorf("%s -o wide lacks the column %s:\n%s", command, column, wide)
+			}
 		}
 	}
 }

@@ -43,7 +43,7 @@ keys are named as the flags are, and the default.`,
 			if err := loadSettings(cmd.Flags(), &cfg); err != nil {
 				return &exit.Error{Code: exit.Usage, Err: err}
 			}
-			if err := f.Fill(&cfg, out.Stderr); err != nil {
+			if err := f.Fill(&cfg, out.Log); err != nil {
 				return &exit.Error{Code: exit.Usage, Err: err}
 			}
 			if err := cfg.Connect(); err != nil {

@@ -46,7 +46,7 @@ file, default. It ignores settings in the file that only the agent has.`,
 			if err := setting.Load(cmd.Flags(), setting.Names(agentflags.Set(configFile))...); err != nil {
 				return &exit.Error{Code: exit.Usage, Err: err}
 			}
-			if err := f.Fill(&cfg, out.Stderr); err != nil {
+			if err := f.Fill(&cfg, out.Log); err != nil {
 				return &exit.Error{Code: exit.Usage, Err: err}
 			}
 			// The program that reads the output of agent and proxy may end first. The proxy must survive

@@ -28,7 +28,7 @@ func relayCommand(out *output.Printer) *cobra.Command {
 			if listen != "" {
 				return relayPort(cmd.Context(), out, listen, path)
 			}
-			return relay(cmd.Context(), cmd.InOrStdin(), out.Stdout, path, socket.RelayGreeting)
+			return relay(cmd.Context(), cmd.InOrStdin(), out.Data, path, socket.RelayGreeting)
 		},
 	}
 	cmd.Flags().StringVar(&listen, "listen", "", "ADDRESS:PORT whose connections are relayed; they get this process's rights at the socket")

@@ -29,7 +29,7 @@ func Kubernetes(out *output.Printer) *cobra.Command {
 	finish := &cobra.Command{
 		Use: "finish-uninstall", Short: "Remove varve from the nodes, unless it is installed", Args: cmdline.NoArgs, Hidden: true,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			client, err := kubernetes.InCluster(slog.New(slog.NewTextHandler(out.Stderr, nil)))
+			client, err := kubernetes.InCluster(slog.New(slog.NewTextHandler(out.Log, nil)))
 			if err != nil {
 				return err
 			}

@@ -41,7 +41,7 @@ Each setting is taken from the flag, the environment, or the file given by --con
 				err = setting.Load(cmd.Flags())
 			}
 			if err == nil {
-				err = f.Fill(out.Stderr)
+				err = f.Fill(out.Log)
 			}
 			if err != nil {
 				return &exit.Error{Code: exit.Usage, Err: err}

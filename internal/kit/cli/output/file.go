@@ -35,7 +35,7 @@ func CheckNew(path string, force bool) error {
 // is unchanged. Without force, it refuses to replace a file.
 func (p *Printer) WriteFile(path string, force bool, write func(io.Writer) error) error {
 	if path == "" || path == input.StdinPath {
-		w := bufio.NewWriter(p.Stdout)
+		w := bufio.NewWriter(p.Data)
 		if err := write(w); err != nil {
 			return err
 		}

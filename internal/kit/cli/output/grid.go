@@ -2,7 +2,7 @@ package output
 
 import (
 	"fmt"
-	"slices"
+	"strings"
 
 	"github.com/jedib0t/go-pretty/v6/table"
 	"github.com/jedib0t/go-pretty/v6/text"
@@ -41,18 +41,38 @@ func (p *Printer) PrintGrid(g *Grid, nothing string) {
 		return
 	}
 	p.printedRows = true
-	fmt.Fprintln(p.Stdout, g.text(p.Width()))
+	fmt.Fprintln(p.Stdout, p.gridText(g))
 }
 
-// gap is the space between two columns. narrow is the smallest width to which a column is wrapped.
-const (
-	gap            = "   "
-	minColumnWidth = 20
-)
+func (p *Printer) gridText(g *Grid) string {
+	if p.Wide {
+		g.optionalColumns = nil
+	}
+	return g.text(WidthOf(p.Stdout), p.Commands)
+}
 
-// text returns the table in lines of at most width characters; 0 means no limit. If the table is too wide, it
-// first loses the optional columns. Then the text in its widest columns is wrapped.
-func (g *Grid) text(width int) string {
+// gap is the space between two columns.
+const gap = "   "
+
+// text returns the table in lines of at most width characters; 0 means no limit. If its columns cannot be made narrow
+// enough, it returns a block for each row.
+func (g *Grid) text(width int, commands Commands) string {
+	for _, cells := range g.Rows {
+		for i, cell := range cells {
+			cells[i] = commands.Rename(cell)
+		}
+	}
+	if width == 0 {
+		return g.render(nil)
+	}
+	configs, fits := g.fit(width, commands)
+	if !fits && len(g.header) > 0 {
+		return g.records(width, commands)
+	}
+	return g.render(configs)
+}
+
+func (g *Grid) render(configs []table.ColumnConfig) string {
 	w := table.NewWriter()
 	style := table.StyleDefault
 	style.Box.PaddingLeft, style.Box.PaddingRight = "", gap
@@ -60,11 +80,9 @@ func (g *Grid) text(width int) string {
 	style.Format.Header = text.FormatDefault
 	w.SetStyle(style)
 	w.SuppressTrailingSpaces()
+	w.SetColumnConfigs(configs)
 	if len(g.header) > 0 {
 		w.AppendHeader(row(g.header))
-		if width > 0 {
-			w.SetColumnConfigs(g.fit(width))
-		}
 	}
 	for _, cells := range g.Rows {
 		w.AppendRow(row(cells))
@@ -72,34 +90,8 @@ func (g *Grid) text(width int) string {
 	return w.Render()
 }
 
-func (g *Grid) fit(width int) (configs []table.ColumnConfig) {
-	widths, over := make([]int, len(g.header)), -len(gap)-width
-	for _, cells := range slices.Concat([][]string{g.header}, g.Rows) {
-		for i, cell := range cells {
-			widths[i] = max(widths[i], text.LongestLineLen(cell))
-		}
-	}
-	for _, w := range widths {
-		over += w + len(gap)
-	}
-	for _, name := range g.optionalColumns {
-		if over <= 0 {
-			return configs
-		}
-		i := slices.Index(g.header, name)
-		configs = append(configs, table.ColumnConfig{Number: i + 1, Hidden: true})
-		over -= widths[i] + len(gap)
-		widths[i] = 0
-	}
-	for over > 0 && slices.Max(widths) > minColumnWidth {
-		i := slices.Index(widths, slices.Max(widths))
-		room := max(widths[i]-over, minColumnWidth)
-		configs = append(configs, table.ColumnConfig{Number: i + 1, WidthMax: room, WidthMaxEnforcer: text.WrapSoft})
-		over -= widths[i] - room
-		widths[i] = room
-	}
-	return configs
-}
+// Height returns the number of lines that PrintGrid prints for a table.
+func (p *Printer) Height(g *Grid) int { return strings.Count(p.gridText(g), "\n") + 1 }
 
 func row(cells []string) table.Row {
 	r := make(table.Row, len(cells))

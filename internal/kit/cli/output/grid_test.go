@@ -15,7 +15,7 @@ func TestNarrowTables(t *testing.T) {
 		62: "NAME   TEXT\nweb    " + strings.Repeat("word ", 10) + "end",
 		40: "NAME   TEXT\nweb    word word word word word word\n       word word word word end",
 	} {
-		if got := g.text(width); got != want {
+		if got := g.text(width, Commands{}); got != want {
 			t.Errorf("%d columns:\n%s\nwant\n%s", width, got, want)
 		}
 	}

@@ -22,7 +22,15 @@ import (
 
 // Printer is where one run of the program prints, and how. It is not safe for concurrent use.
 type Printer struct {
+	// Stdout and Stderr take text for people. They break its lines at the width of a terminal, and rename its commands.
+	// Stdout changes nothing if the format is not [Table], or with OnlyData.
 	Stdout, Stderr io.Writer
+	// Data and Log are the same two streams, for what must arrive as it is written.
+	Data, Log io.Writer
+	// OnlyData says that all standard output of the command is for programs.
+	OnlyData bool
+	// Commands describes the commands in texts.
+	Commands Commands
 	// Now and Zone are the clock and the time zone for output.
 	Now  func() time.Time
 	Zone *time.Location
@@ -40,7 +48,9 @@ type Printer struct {
 
 // New returns a printer of tables without colours, with the local time.
 func New(stdout, stderr io.Writer) *Printer {
-	return &Printer{Stdout: stdout, Stderr: stderr, Now: time.Now, Zone: time.Local, Format: Table, Colors: newPalette(false)}
+	p := &Printer{Data: stdout, Log: stderr, Now: time.Now, Zone: time.Local, Format: Table, Colors: newPalette(false)}
+	p.Stdout, p.Stderr = newTextWriter(p, stdout, true), newTextWriter(p, stderr, false)
+	return p
 }
 
 // Output formats.
@@ -110,7 +120,7 @@ func (p *Printer) PrintJSON(doc []byte) error {
 		}
 		out.WriteByte('\n')
 	}
-	_, err := p.Stdout.Write(out.Bytes())
+	_, err := p.Data.Write(out.Bytes())
 	return err
 }
 
@@ -121,10 +131,10 @@ func (p *Printer) PrintItem(m proto.Message) error {
 		return err
 	}
 	if p.Format == YAML {
-		fmt.Fprintln(p.Stdout, "---")
+		fmt.Fprintln(p.Data, "---")
 		return p.PrintJSON(doc)
 	}
-	_, err = p.Stdout.Write(append(doc, '\n'))
+	_, err = p.Data.Write(append(doc, '\n'))
 	return err
 }
 

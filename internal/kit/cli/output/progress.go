@@ -35,7 +35,7 @@ type Bar struct {
 func (p *Printer) NewBar(what string) *Bar {
 	b := &Bar{What: what}
 	if p.showsProgress() {
-		b.w = p.Stderr
+		b.w = p.Log
 	}
 	return b
 }
@@ -67,6 +67,7 @@ func newBarWriter(w io.Writer) pretty.Writer {
 	writer.SetOutputWriter(w)
 	writer.SetUpdateFrequency(barPause)
 	writer.SetTrackerLength(barCells)
+	writer.SetTerminalWidth(WidthOf(w))
 	writer.SetAutoStop(true) // Stop has no effect before Render has begun
 	writer.SetStyle(pretty.StyleBlocks)
 	writer.Style().Visibility = pretty.StyleVisibility{Tracker: true}
@@ -93,7 +94,7 @@ func (p *Printer) Busy(what string) (done func()) {
 	}
 	stop := make(chan struct{})
 	var drawing sync.WaitGroup
-	drawing.Go(func() { drawBusy(p.Stderr, what, stop) })
+	drawing.Go(func() { drawBusy(p.Log, what, stop) })
 	return sync.OnceFunc(func() {
 		close(stop)
 		drawing.Wait()

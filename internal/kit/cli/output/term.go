@@ -41,27 +41,39 @@ func (p *Printer) coloured(w io.Writer) bool {
 	return !turnedOff && IsTerminal(w)
 }
 
+// fileOf returns the file that w writes to, if there is one.
+func fileOf(w io.Writer) (*os.File, bool) {
+	if text, ok := w.(*textWriter); ok {
+		w = text.to
+	}
+	f, ok := w.(*os.File)
+	return f, ok
+}
+
 // IsTerminal tells whether w is a terminal.
 func IsTerminal(w io.Writer) bool {
-	f, ok := w.(*os.File)
+	f, ok := fileOf(w)
 	return ok && term.IsTerminal(int(f.Fd()))
 }
 
-// Width returns how many characters a line of a table may have. It is 0, for no limit, with -o wide and if
+// Width returns the width for which a command may leave out details. It is 0, for all details, with -o wide and if
 // the output is no terminal.
 func (p *Printer) Width() int {
-	f, ok := p.Stdout.(*os.File)
-	if p.Wide || !ok {
+	if p.Wide {
 		return 0
 	}
-	return WidthOf(f)
+	return WidthOf(p.Stdout)
 }
 
-// WidthOf returns the width of a terminal, or 0 if f is not a terminal.
-func WidthOf(f *os.File) int {
-	width, _, err := term.GetSize(int(f.Fd()))
-	if err != nil {
+// WidthOf returns the width of a terminal, or 0 if w is not a terminal or has no size.
+func WidthOf(w io.Writer) int {
+	f, ok := fileOf(w)
+	if !ok {
 		return 0
 	}
-	return width
+	width, _, err := term.GetSize(int(f.Fd()))
+	if err != nil || width == 0 {
+		return 0
+	}
+	return max(width, minWidth)
 }
