@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/varve-net/varve/internal/x/durable"
+	"github.com/varve-net/varve/internal/x/socket"
 	"github.com/varve-net/varve/log"
 )
 
@@ -64,7 +65,8 @@ func (f LastBackupFolder) describeBackup(n LastBackupNode) string {
 	case missing && n.Archive != "":
 		return "no backup of this node"
 	case missing:
-		return "NO BACKUP of this node is known, and there is no archive; run `varve log backup --with-keys DIR`, or set --archive"
+		return socket.Warning + "NO BACKUP of this node is known, and there is no archive; " +
+			"run `varve log backup --with-keys DIR`, or set --archive"
 	case err != nil:
 		return fmt.Sprintf("the age of the newest backup is unknown until the next one: %v", err)
 	}

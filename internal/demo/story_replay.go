@@ -46,7 +46,7 @@ func (t *story) replay(ctx context.Context) error {
 	if _, err := t.startAgent(ctx); err != nil {
 		return err
 	}
-	const verify = "varve status --verify"
+	const verify = "varve status --verify -o wide"
 	t.prompt(verify)
 	// The exit code is also 1 if this machine lacks something that the demo does not need. So the digest decides.
 	out, err := t.output(ctx, verify)

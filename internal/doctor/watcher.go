@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/varve-net/varve/internal/x/socket"
 	"github.com/varve-net/varve/internal/x/timing"
 )
 
@@ -58,7 +59,7 @@ func (w *Watcher) Check(context.Context) (string, error) {
 	case len(faults) > 0:
 		return "", errors.New(strings.Join(faults, "; "))
 	case len(others) > 0:
-		return "see `varve doctor`: " + strings.Join(others, "; "), nil
+		return socket.Warning + "see `varve doctor`: " + strings.Join(others, "; "), nil
 	}
 	return "`varve doctor` finds nothing", nil
 }

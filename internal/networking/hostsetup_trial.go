@@ -19,6 +19,7 @@ import (
 
 	"github.com/varve-net/varve/dataplane/netfilter"
 	"github.com/varve-net/varve/internal/x/durable"
+	"github.com/varve-net/varve/internal/x/socket"
 	"github.com/varve-net/varve/internal/x/timing"
 )
 
@@ -258,6 +259,9 @@ func (m *Host) Run(ctx context.Context) error {
 	for range timing.Ticks(ctx, trialInterval) {
 		over, err := m.advanceTrial(ctx)
 		text := m.trial.describe(m.TrialPath)
+		if !over {
+			text = socket.Warning + text
+		}
 		if err != nil {
 			text += "; the node cannot tell what these limits would cut: " + err.Error()
 		}
@@ -272,7 +276,7 @@ func (m *Host) Run(ctx context.Context) error {
 // checkTrial never fails, so that a rollout continues.
 func (m *Host) checkTrial(context.Context) (string, error) {
 	if _, err := m.Kernel.Limits(); errors.Is(err, netfilter.ErrUnlimited) {
-		return err.Error(), nil
+		return socket.Warning + err.Error(), nil
 	}
 	return *m.trialText.Load(), nil
 }

@@ -29,9 +29,6 @@ import (
 // waitInterval is how often `varve status --wait` asks the agent.
 const waitInterval = 100 * time.Millisecond
 
-// commandLine begins each command at the end of a check's message.
-const commandLine = "\n    "
-
 // Command returns `varve status`.
 func Command(conn *connection.Connection, out *output.Printer) *cobra.Command {
 	var req varvev1.StatusRequest
@@ -40,14 +37,15 @@ func Command(conn *connection.Connection, out *output.Printer) *cobra.Command {
 		Use:   "status",
 		Short: "Show the health of the agent and its tables",
 		Long: `
-Show the agent's checks, its log, and its tables in the kernel. The exit code is 1 if a
-check fails or a map differs. A reader who sees only some namespaces gets their names, and
+Show what fails on this node, with its remedy, and then a summary. -o wide adds all checks,
+the tables in the kernel, and the digests. The exit code is 1 if a check fails or a map
+differs. A reader who sees only some namespaces gets their names, and
 the exit code 4.
 
 --verify reads every BPF map back and compares it with what the log asks for. --wait waits
-until all checks pass. --verbose shows which nodes reach which others, and one endpoint on
+until all checks pass. --verbose is like -o wide, and shows which nodes reach which others, and one endpoint on
 each: the latency of the last answer, and how many of the last ten probes were lost.`,
-		Example: "  varve status\n  varve status --verify\n  varve status --verbose\n  varve status --wait=30s",
+		Example: "  varve status\n  varve status -o wide\n  varve status --verify\n  varve status --verbose\n  varve status --wait=30s",
 		Args:    cmdline.NoArgs,
 		RunE: conn.WithClient(func(c *api.Client, cmd *cobra.Command, _ []string) error {
 			ctx := cmd.Context()
@@ -80,7 +78,7 @@ each: the latency of the last answer, and how many of the last ten probes were l
 			if resp.Msg.Limit != nil {
 				return showLimit(out, resp.Msg)
 			}
-			if err := out.Print(resp.Msg, func() { showStatus(conn, out, resp.Msg, req.Verify) }); err != nil {
+			if err := out.Print(resp.Msg, func() { showStatus(conn, out, resp.Msg, &req) }); err != nil {
 				return err
 			}
 			if !healthy(resp.Msg, req.Verify) {
@@ -90,7 +88,7 @@ each: the latency of the last answer, and how many of the last ten probes were l
 		}),
 	}
 	cmd.Flags().BoolVar(&req.Verify, "verify", false, "compare all BPF maps with the tables computed from the log")
-	cmd.Flags().BoolVar(&req.Reach, "verbose", false, "show which nodes reach each other, with latency and loss")
+	cmd.Flags().BoolVar(&req.Reach, "verbose", false, "show all details, and which nodes reach each other, with latency and loss")
 	cmd.Flags().Var(cmdline.Duration(&wait, 0), "wait",
 		"wait until the agent answers and is healthy, at most this long")
 	cmd.Flags().Lookup("wait").NoOptDefVal = "5m"
@@ -103,18 +101,30 @@ func healthy(s *varvev1.StatusResponse, verify bool) bool {
 			return false
 		}
 	}
-	return !verify || (len(s.Differences) == 0 && bytes.Equal(s.TablesDigest, s.KernelDigest))
+	return !verify || !mapsDiffer(s)
 }
 
-func showStatus(conn *connection.Connection, out *output.Printer, s *varvev1.StatusResponse, verify bool) {
-	showStatusHead(conn, out, s)
+// showStatus prints what fails, and then the summary or all details.
+func showStatus(conn *connection.Connection, out *output.Printer, s *varvev1.StatusResponse, req *varvev1.StatusRequest) {
+	detailed := out.Wide || req.Reach
+	showFailures(out, s)
+	showDifferences(out, s.Differences)
+	head := statusHead(conn, out, s, detailed)
+	if !detailed {
+		showSummary(out, s, head, req.Verify)
+		return
+	}
+	out.PrintGrid(head, "")
+	showChecks(out, s.Checks)
+	showReach(out, s.Reach)
+	showStatusTables(out, s, req.Verify)
+	showStatusDigests(out, s, req.Verify)
+}
+
+func showChecks(out *output.Printer, checks []*varvev1.Check) {
 	g := output.NewGrid("CHECK", "STATE", "TOOK", "MESSAGE").Optional("TOOK")
-	var remedies strings.Builder
-	for _, c := range s.Checks {
-		message, commands, hasCommands := strings.Cut(c.Message, commandLine)
-		if hasCommands { // below the table, which would break their lines
-			fmt.Fprintf(&remedies, "\nCommands for %s, as root on node %s:%s%s\n", c.Name, s.Node, commandLine, commands)
-		}
+	for _, c := range checks {
+		message, _, _ := strings.Cut(c.Message, commandLine)
 		state := out.Colors.Good.Sprint("ok")
 		if !c.Ok {
 			state = out.Colors.Bad.Sprint("FAILED")
@@ -125,14 +135,10 @@ func showStatus(conn *connection.Connection, out *output.Printer, s *varvev1.Sta
 		fmt.Fprintln(out.Stdout)
 		out.PrintGrid(g, "")
 	}
-	fmt.Fprint(out.Stdout, remedies.String())
-	showReach(out, s.Reach)
-	showStatusTables(out, s, verify)
-	showStatusDigests(out, s, verify)
-	showDifferences(out, s.Differences)
 }
 
-func showStatusHead(conn *connection.Connection, out *output.Printer, s *varvev1.StatusResponse) {
+// statusHead returns the lines about the agent and its log.
+func statusHead(conn *connection.Connection, out *output.Printer, s *varvev1.StatusResponse, detailed bool) *output.Grid {
 	up := out.Now().Sub(time.Unix(0, s.StartedUnixNs)).Truncate(time.Second)
 	enforced := out.Colors.Good.Sprint("enforces revision " + human.Number(s.AppliedRevision))
 	if s.AppliedRevision < s.Revision {
@@ -158,18 +164,18 @@ func showStatusHead(conn *connection.Connection, out *output.Printer, s *varvev1
 	g.Add("Holds", strings.Join([]string{
 		human.Plural(int(s.Endpoints), "endpoint"), human.Plural(int(s.Identities), "identity"), human.Plural(int(s.Policies), "policy"),
 	}, ", "))
-	if running {
+	if running && detailed {
 		g.Add("Start", fmt.Sprintf("replayed %s in %s, enforcing after %s, %s written",
 			human.Plural(int(s.ReplayedEvents), "event"), human.Duration(time.Duration(s.ReplayNanoseconds)),
 			human.Duration(time.Duration(s.BootstrapNanoseconds)), human.Plural(int(s.BootstrapRowsWritten), "row")))
 	}
-	if s.Drift != nil {
+	if s.Drift != nil && (detailed || s.Drift.Last != nil) {
 		g.Add("Drift", drift(out, s.Drift))
 	}
 	if s.Flows != nil {
 		g.Add("Flows", flowStore(out, s.Flows))
 	}
-	out.PrintGrid(g, "")
+	return g
 }
 
 // drift describes in one line what others changed in the kernel.
@@ -305,6 +311,7 @@ func showDifferences(out *output.Printer, ds []*varvev1.Difference) {
 	for _, d := range ds {
 		g.Add(d.Table, out.Colors.Bad.Sprint(d.Kind), d.Key, human.OrDash(d.Want), human.OrDash(d.Have))
 	}
-	fmt.Fprintf(out.Stdout, "\n%s\n", out.Colors.Bad.Sprint(human.Plural(len(ds), "difference")+" between the kernel and the log"))
+	fmt.Fprintf(out.Stdout, "%s\n", out.Colors.Bad.Sprint(human.Plural(len(ds), "difference")+" between the kernel and the log"))
 	out.PrintGrid(g, "")
+	fmt.Fprintln(out.Stdout)
 }

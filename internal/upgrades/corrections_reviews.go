@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/x/socket"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/verdict/finding"
 )
@@ -115,7 +116,8 @@ func (r *reviews) describe(view fsm.View) string {
 	for _, x := range ImpactOfCorrections() {
 		found, reviewed := r.get(x)
 		waits := func(connections []string) string {
-			return fmt.Sprintf("%s waits for an admin, because %s; `varve audit replay --correction %[1]s` lists the recorded flows; "+
+			return socket.Warning + fmt.Sprintf("%s waits for an admin, because %s; "+
+				"`varve audit replay --correction %[1]s` lists the recorded flows; "+
 				"change the policies, or run `varve cluster corrections enable %[1]s`",
 				x, strings.Join(connections[:min(len(connections), namedConnections)], ", and "))
 		}

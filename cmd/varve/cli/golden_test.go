@@ -227,7 +227,7 @@ func everything(t *testing.T) *fakeAgent {
 func TestGolden(t *testing.T) {
 	f := everything(t)
 	for _, args := range []string{
-		"status", "status --verify", "status -o yaml",
+		"status", "status --verify", "status --verify -o wide", "status -o yaml",
 		"endpoint list", "endpoint list -o json", "endpoint list -o yaml", "endpoint get web", "endpoint get default/web -o json",
 		"endpoint add web --netns web -l app=web,tier=front", "endpoint label web app=web old-", "endpoint delete web shop/cart", "endpoint delete web shop/cart -o json",
 		"namespace list", "namespace apply shop --labels team=sales",

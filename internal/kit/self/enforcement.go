@@ -10,6 +10,7 @@ import (
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/fsm/index"
 	"github.com/varve-net/varve/internal/kit/component"
+	"github.com/varve-net/varve/internal/x/socket"
 	"github.com/varve-net/varve/internal/x/timing"
 )
 
@@ -44,14 +45,14 @@ func (n *Announcer) checkEnforcement(context.Context) (string, error) {
 	text := n.Enforcement.Setting() + ": "
 	switch n.Enforcement {
 	case fsm.EnforceNever:
-		return text + "NO POLICY IS ENFORCED on this node", nil
+		return socket.Warning + text + "NO POLICY IS ENFORCED on this node", nil
 	case fsm.EnforceAlways:
 		text += "all endpoints are isolated"
 	case fsm.EnforceDefault:
 		text += "policies say which endpoints are isolated"
 	}
 	if open := notEnforcing.In(view); len(open) > 0 {
-		text += fmt.Sprintf("; NO POLICY IS ENFORCED on %d of the other nodes, such as %s", len(open), open[0].Name)
+		text += fmt.Sprintf("; %sNO POLICY IS ENFORCED on %d of the other nodes, such as %s", socket.Warning, len(open), open[0].Name)
 	}
 	return text, nil
 }

@@ -62,6 +62,9 @@ const RequestTimeout = 10 * time.Minute
 // GeneratedID begins the request ids that a client with several servers makes by itself.
 const GeneratedID = "auto-"
 
+// Warning stands before a finding in the message of a check that passes. The summary of `varve status` shows such a message.
+const Warning = "warning: "
+
 // NoAddress begins the message of a check while the node has no address for another container.
 const NoAddress = "no address is left"
 

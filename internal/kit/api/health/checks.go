@@ -11,6 +11,7 @@ import (
 
 	"github.com/varve-net/varve/bpf/datapath"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/x/socket"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/raftlog"
 	"github.com/varve-net/varve/projections"
@@ -133,7 +134,7 @@ func (ch *Checker) checkShares(context.Context) (string, error) {
 	if len(all) == 0 {
 		return "no container has used up its share", nil
 	}
-	return strings.Join(all, "; "), nil
+	return socket.Warning + strings.Join(all, "; "), nil
 }
 
 // checkEndpoints names an endpoint that is not ready. It does not fail, since a container can cause this, for
@@ -154,7 +155,7 @@ func (ch *Checker) checkEndpoints(view fsm.View) func(context.Context) (string, 
 			}
 		}
 		if bad > 0 {
-			return fmt.Sprintf("%d ready, %d not; %s", ready, bad, first), nil
+			return socket.Warning + fmt.Sprintf("%d ready, %d not; %s", ready, bad, first), nil
 		}
 		return fmt.Sprintf("%d ready", ready), nil
 	}
