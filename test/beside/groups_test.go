@@ -39,7 +39,7 @@ func TestGroups(t *testing.T) {
 	h.Prints(h.node, "audit why -o wide --from client --to "+db+" --port 80", "i-3 (db), which is in group")
 
 	ec2.Fail("UnauthorizedOperation")
-	h.Prints(h.node, "status", "no new answer, so the last one is used for")
+	h.Prints(h.node, "status -o wide", "no new answer, so the last one is used for")
 	h.reaches("a machine of the last answer", client.NS, h.world.Addr, true)
 	ec2.Set(machines[:2]...)
 	ec2.Fail("")
@@ -52,7 +52,7 @@ func TestGroups(t *testing.T) {
 	h.reaches("a database in a security group", client.NS, h.world.Addr, true)
 	ec2.Deny("DescribeNetworkInterfaces")
 	ec2.Set(database, testec2.Machine{ID: "i-5", Name: "new", Private: "192.0.2.205", Groups: []string{"sg-1"}})
-	h.Prints(h.node, "status", "allow ec2:DescribeNetworkInterfaces")
+	h.Prints(h.node, "status -o wide", "allow ec2:DescribeNetworkInterfaces")
 	h.Prints(h.node, "audit why -o wide --from client --to 192.0.2.205 --port 80", "i-5 (new), which is in group")
 	h.Prints(h.node, "audit why -o wide --from client --to "+db+" --port 80", "eni-1 (RDS), which is in group")
 

@@ -69,7 +69,7 @@ func testIstio(m *istio, sockOps bool) {
 	}
 	m.Echo(m.world.NS, 80, m.world.Addr) // it has no route to pods
 	m.answers("the world, masqueraded", client.NS, netip.AddrPortFrom(m.world.Addr, 80), true)
-	status, _ := m.node.Varve(m.Context(), "status")
+	status, _ := m.node.Varve(m.Context(), "status", "-o", "wide")
 	if sockOps && (!strings.Contains(status, "from socket to socket: ") || strings.Contains(status, "from socket to socket: 0 B")) {
 		m.Errorf("no data went from socket to socket:\n%s", status)
 	}
@@ -169,7 +169,7 @@ func TestStatusNamesTheWrongCgroup(t *testing.T) {
 	withIstio(t, false, "--sockops-enable", func(m *istio) {
 		web, client := m.pod("web", 2), m.pod("client", 3)
 		m.service(web, client)
-		if status := m.Varve(m.node, "status"); strings.Contains(status, "not in the cgroup") {
+		if status := m.Varve(m.node, "status", "-o", "wide"); strings.Contains(status, "not in the cgroup") {
 			t.Errorf("the cgroup is right, but status says:\n%s", status)
 		}
 		empty, err := testns.NewCgroup()
@@ -177,7 +177,7 @@ func TestStatusNamesTheWrongCgroup(t *testing.T) {
 		defer func() { m.Must(empty.Close()) }()
 		m.node.Agent.Stop()
 		m.start("--sockops-enable", "--dns-proxy", "off", "--enable-ipv6", "--cgroup-root", empty.Path())
-		status, err := m.node.Varve(m.Context(), "status")
+		status, err := m.node.Varve(m.Context(), "status", "-o", "wide")
 		said := fmt.Sprint(status, err)
 		if err == nil || !strings.Contains(said, "socket to socket: the containers' processes are not in the cgroup") ||
 			!strings.Contains(said, "--bpf-lb-sock cannot act") {

@@ -85,7 +85,7 @@ func TestThreeNodesAreNextHops(t *testing.T) {
 	w.wantSays(n1, "bgp peers", "main/frr 65001 65000 192.0.2.4 established", "2 ipv4, 2 ipv6")
 	w.wantSays(n2, "bgp routes", "main/bird 10.99.0.2/32 default/local 65001:1 65001:4 preference=200 yes",
 		"main/frr 10.244.2.0/24 containers - yes")
-	w.wantSays(n1, "status", "sessions: 2, all established; routes sent: 8")
+	w.wantSays(n1, "status -o wide", "sessions: 2, all established; routes sent: 8")
 
 	t.Log("a route of the policy Local follows the backends")
 	w.server(n3, "local-2", "local", 10)
@@ -152,11 +152,11 @@ func TestLifeOfASpeaker(t *testing.T) {
 	w.frr.startFRR()
 	w.bird.startBIRD()
 	w.server(n1, "web", "web", 10)
-	if out, _ := n1.Varve(t.Context(), "status"); strings.Contains(out, "\nbgp") || speakerlink.FolderOf(n1.Socket()).Wanted() {
+	if out, _ := n1.Varve(t.Context(), "status", "-o", "wide"); strings.Contains(out, "\nbgp") || speakerlink.FolderOf(n1.Socket()).Wanted() {
 		t.Errorf("a node without BGP has a speaker, or a line about it:\n%s", out)
 	}
 	w.apply(pool(1), service("web", 1, "Cluster"), w.peering(""), advertisement("all", "all", balancers), advertisement("pods", "all", pods))
-	w.wantSays(n1, "status", "install the program varve-bgp")
+	w.wantSays(n1, "status -o wide", "install the program varve-bgp")
 	program := w.installSpeaker()
 
 	t.Log("no session without the right password")
@@ -198,7 +198,7 @@ func TestLifeOfASpeaker(t *testing.T) {
 	})
 	w.Must(unix.Kill(int(before.SpeakerPid), unix.SIGKILL))
 	second := w.established(n1, before.SpeakerPid)
-	w.wantSays(n1, "status", "routes sent: 8")
+	w.wantSays(n1, "status -o wide", "routes sent: 8")
 	w.Must(durable.Copy(program, program+".next", 0o755))
 	w.Must(os.Rename(program+".next", program))
 	n1.Agent.Stop()
@@ -213,7 +213,7 @@ func TestLifeOfASpeaker(t *testing.T) {
 	t.Log("what somebody else tells the speaker is undone")
 	_, err := speakerlink.NewClient(speakerlink.FolderOf(n1.Socket())).Update(t.Context(), speakerlink.Update{Whole: true})
 	w.Must(err)
-	w.wantSays(n1, "status", "it had other sessions or routes")
+	w.wantSays(n1, "status -o wide", "it had other sessions or routes")
 	w.established(n1, 0)
 	w.wantRoutes(1, "n1")
 
@@ -271,7 +271,7 @@ func TestSpeakerAsInAPod(t *testing.T) {
 	}
 	w.bird.startBIRD()
 	w.apply(pool(1), service("web", 1, "Cluster"), w.peering(""), advertisement("all", "all", balancers))
-	w.wantSays(n1, "status", "look at the units varve-bgp.path")
+	w.wantSays(n1, "status -o wide", "look at the units varve-bgp.path")
 	speaker := start()
 	w.bird.wantRoute("10.99.0.1/32", "n1")
 

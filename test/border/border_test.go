@@ -136,7 +136,8 @@ func TestOutToTheWorld(t *testing.T) {
 		}
 	}
 	reaches("at first")
-	if status := s.Varve(s.node, "status"); !strings.Contains(status, "chain ip filter FORWARD") || !strings.Contains(status, "iptables-legacy chain FORWARD") {
+	status := s.Varve(s.node, "status", "-o", "wide")
+	if !strings.Contains(status, "chain ip filter FORWARD") || !strings.Contains(status, "iptables-legacy chain FORWARD") {
 		t.Errorf("status does not say what was added to others' chains:\n%s", status)
 	}
 	s.Sh(s.host, "nft flush ruleset; iptables-legacy -F FORWARD; "+dockers)

@@ -45,7 +45,7 @@ func TestLimitsWaitAfterAnUpgrade(t *testing.T) {
 	}
 	s.Varve(s.node, "cluster", "upgrade", "finish")
 	file := s.node.State() + "/host-stays-open"
-	s.Prints(s.node, "status", "TCP from 198.51.100.2 to 172.16.1.2:80", "TCP from 2001:db8:100::2 to [fd00:10:244::9]:80",
+	s.Prints(s.node, "status -o wide", "TCP from 198.51.100.2 to 172.16.1.2:80", "TCP from 2001:db8:100::2 to [fd00:10:244::9]:80",
 		"TCP from 198.51.100.2 to 198.51.100.1:30080 (if chain inet mine forward drops it)", "rm "+file,
 		"TCP from 198.51.100.2 to 10.244.0.9:873", "TCP from 198.51.100.2 to 10.244.0.9:80 (if chain inet mine forward drops it)")
 	s.wantOpen("after the finish", s.outside, all)
@@ -78,11 +78,11 @@ func TestAnIdleConnectionIsNamed(t *testing.T) {
 	s.node.Binary = ""
 	s.startAlone()
 	const name = "TCP from 198.51.100.2 to 172.16.1.2:81"
-	s.Prints(s.node, "status", name)
+	s.Prints(s.node, "status -o wide", name)
 
 	s.Sh(s.host, "iptables-nft -A FORWARD -s 198.51.100.2 -d 172.16.1.2 -p tcp --dport 81 -j ACCEPT")
 	s.Eventually("the connection leaves the list", func(ctx context.Context) error {
-		out, err := s.node.Varve(ctx, "status")
+		out, err := s.node.Varve(ctx, "status", "-o", "wide")
 		if strings.Contains(out, name) {
 			return errors.New(out)
 		}
@@ -103,8 +103,8 @@ func TestLimitsWaitForALateFirewall(t *testing.T) {
 	s.reboot()
 	s.node.Binary = ""
 	s.startAlone()
-	s.Prints(s.node, "status", "the node is still as open")
+	s.Prints(s.node, "status -o wide", "the node is still as open")
 	s.Sh(s.host, "iptables-nft -P FORWARD DROP; ip6tables-nft -P FORWARD DROP")
 	s.wantOpen("behind a late firewall", s.outside, unpublished)
-	s.Prints(s.node, "status", "TCP from 2001:db8:100::2 to [fd00:10:244::9]:80")
+	s.Prints(s.node, "status -o wide", "TCP from 2001:db8:100::2 to [fd00:10:244::9]:80")
 }

@@ -70,7 +70,7 @@ func TestNATLifetimesAndPressure(t *testing.T) {
 		send()
 	}
 	s.Eventually("the status names the map", func(context.Context) error {
-		if out, err := s.node.Varve(s.Context(), "status"); err == nil || !strings.Contains(out+err.Error(), "--bpf-map-max nat=") {
+		if out, err := s.node.Varve(s.Context(), "status", "-o", "wide"); err == nil || !strings.Contains(out+err.Error(), "--bpf-map-max nat=") {
 			return fmt.Errorf("status: %s", out)
 		}
 		return nil

@@ -69,7 +69,7 @@ func TestFlowsOutliveTheirNode(t *testing.T) {
 	shows(n1, `\A\{.*exit 0`, at(n1, "observe", "-o", "json")...)
 	shows(w2, flow+`.*Covers 3 nodes.*exit 0`, at(w2, "observe", "--all-nodes")...)
 	shows(w2, `\A(n1|w1) [^\n]*\nCovers 3 nodes.*exit 0`, at(w2, "observe", "--all-nodes", "--last", "1", "--port", "5432")...)
-	shows(w1, `flows are archived up to`, at(w1, "status")...)
+	shows(w1, `flows are archived up to`, at(w1, "status", "-o", "wide")...)
 
 	manifest := w.File("db.yaml", onlyGET)
 	w.Varve(n1, "policy", "apply", manifest)

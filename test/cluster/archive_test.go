@@ -83,7 +83,7 @@ func TestHistoryOutlivesAllMachines(t *testing.T) {
 		t.Errorf("the archive does not record the new epoch:\n%s", events)
 	}
 	w.Eventually("a good check", func(ctx context.Context) error {
-		if out, err := n1.Varve(ctx, "status"); !strings.Contains(out, "has the log up to revision") {
+		if out, err := n1.Varve(ctx, "status", "-o", "wide"); !strings.Contains(out, "has the log up to revision") {
 			return fmt.Errorf("%v: %s", err, out)
 		}
 		return nil
@@ -112,7 +112,7 @@ func TestBootDoesNotWaitForTheArchive(t *testing.T) {
 	w.apply(n2, "while-it-hangs")
 	w.run(n1, "web")
 	failed := regexp.MustCompile(`archive +FAILED .*s3://audit/prod`)
-	if out, _ := n1.Varve(t.Context(), "status"); !failed.MatchString(out) {
+	if out, _ := n1.Varve(t.Context(), "status", "-o", "wide"); !failed.MatchString(out) {
 		t.Errorf("the check does not fail:\n%s", out)
 	}
 
@@ -140,7 +140,7 @@ func TestBootDoesNotWaitForTheArchive(t *testing.T) {
 			return fmt.Errorf("it says: %s", said)
 		}
 		// Scripts wait for another exit code than that of a missing agent.
-		out, err := fresh.Varve(ctx, "status")
+		out, err := fresh.Varve(ctx, "status", "-o", "wide")
 		exit, ok := errors.AsType[*exec.ExitError](err)
 		if !ok || exit.ExitCode() != 3 || !strings.Contains(out, "waits until it can read the archive") {
 			return fmt.Errorf("its status is %q, %w", out, err)

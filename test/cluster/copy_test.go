@@ -71,7 +71,7 @@ func TestCopyOfAnOnlyVoterAndOfStateDirectories(t *testing.T) {
 
 	// The backup was made when n1 was the only voter. It has no keys to ask who votes now.
 	w.restore(n1, backup)
-	w.PrintsMatch(n1, "other voters: n2.*varve token create --voter", "status")
+	w.PrintsMatch(n1, "other voters: n2.*varve token create --voter", "status", "-o", "wide")
 	n1.Agent.Stop()
 	w.Start(n1, w.Invitation(n2)...)
 	votes := func(m *testcluster.Machine) {
@@ -86,7 +86,7 @@ func TestCopyOfAnOnlyVoterAndOfStateDirectories(t *testing.T) {
 	w.Varve(n2, "cluster", "rotate-ca")
 	w.Varve(n2, "cluster", "retire-ca", "--force")
 	w.restore(n1, backup)
-	w.PrintsMatch(n1, "another CA than the copy has: n2, n3.*varve token create", "status")
+	w.PrintsMatch(n1, "another CA than the copy has: n2, n3.*varve token create", "status", "-o", "wide")
 	n1.Agent.Stop()
 	w.Start(n1, w.Invitation(n2)...)
 	votes(n1)

@@ -31,7 +31,7 @@ func (w *testCluster) clone(m *testcluster.Machine) *testcluster.Machine {
 func (w *testCluster) wantFailure(m *testcluster.Machine, pattern string) {
 	w.Helper()
 	w.Eventually(pattern+" at "+m.Addr.String(), func(ctx context.Context) error {
-		out, err := m.Varve(ctx, "status")
+		out, err := m.Varve(ctx, "status", "-o", "wide")
 		if err == nil || !regexp.MustCompile(pattern).MatchString(out) {
 			return fmt.Errorf("%s\n%s", out, m.Agent.Log())
 		}
@@ -185,7 +185,7 @@ func TestWorkerFollowsARestoreAtAnotherAddress(t *testing.T) {
 		w.Must(os.Rename(backup, restored.State()))
 		w.nodes[0] = restored
 		w.Must(restored.Start())
-		w.Varve(restored, "log", "confirm-backup", w.PrintsMatch(restored, `cannot be asked.*confirm-backup (\d+)`, "status")[1])
+		w.Varve(restored, "log", "confirm-backup", w.PrintsMatch(restored, `cannot be asked.*confirm-backup (\d+)`, "status", "-o", "wide")[1])
 		w.Ready(restored)
 		w.Must(worker.Restart())
 		if killAt != "" {

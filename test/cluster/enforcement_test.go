@@ -61,7 +61,7 @@ func TestEnforcementModes(t *testing.T) {
 
 	// The agent of n1 has just started, so it chooses now what it probes.
 	w.restartIn(n1, "default")
-	w.Prints(n1, "status", "1 of 1 other nodes answer")
+	w.Prints(n1, "status -o wide", "1 of 1 other nodes answer")
 	if out := w.Varve(n1, "status", "--wait", "--verbose", "-o", "json"); strings.Contains(out, "default/b") {
 		t.Errorf("n1 probes an isolated endpoint:\n%s", out)
 	}
@@ -78,8 +78,8 @@ func TestEnforcementModes(t *testing.T) {
 	w.Prints(n1, "policy verdict --from a --to b --port 80", "not enforced: its node has "+never)
 	w.Prints(n1, fmt.Sprint("policy verdict --from a --to b --port 80 --at ", status.Revision), always)
 	w.Prints(n1, "audit why -o wide --from a --to b --port 80", "from denied to allowed", "ingress: node n2 has "+never)
-	w.Prints(n2, "status --verify", "NO POLICY IS ENFORCED on this node")
-	w.Prints(n1, "status", "NO POLICY IS ENFORCED on 1 of the other nodes")
+	w.Prints(n2, "status --verify -o wide", "NO POLICY IS ENFORCED on this node")
+	w.Prints(n1, "status -o wide", "NO POLICY IS ENFORCED on 1 of the other nodes")
 	r, err := n1.Client.Policies.Apply(t.Context(), connect.NewRequest(&varvev1.ApplyPolicyRequest{Manifest: fmt.Sprintf(policy, "web")}))
 	if err != nil || !strings.Contains(r.Msg.String(), never+": n2") {
 		t.Errorf("applying a policy gives %v, %v; want a warning about n2", r, err)
@@ -99,6 +99,6 @@ func TestEnforcementWaitsForAnUpgrade(t *testing.T) {
 	w.failsWith(w.nodes[1:], "status", "enable-policy=always is NOT in force")
 	w.speaks("before the upgrade", a.NS, b.addrs...)
 	w.restartWith("", n1)
-	w.Prints(n2, "status", "all endpoints are isolated")
+	w.Prints(n2, "status -o wide", "all endpoints are isolated")
 	w.Eventually("b is isolated", func(context.Context) error { return refused(a.NS, b.addrs...) })
 }

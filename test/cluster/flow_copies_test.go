@@ -33,7 +33,7 @@ func (w *testCluster) copied(m *testcluster.Machine) {
 	w.Helper()
 	now := time.Now().UTC().Format(time.RFC3339)
 	w.Eventually("the voters have the flows of "+m.Name, func(context.Context) error {
-		out, _ := w.exitOf(m, "status")
+		out, _ := w.exitOf(m, "status", "-o", "wide")
 		_, rest, _ := strings.Cut(out, "copied to the voters up to ")
 		if len(rest) < len(now) || rest[:len(now)] <= now {
 			return errors.New(out)
@@ -117,7 +117,7 @@ func TestFlowCopiesOutliveAllVoters(t *testing.T) {
 		w.removes(next, m)
 		w.voters(3)
 		w.Eventually(next.Name+" has all copies", func(context.Context) error {
-			out, _ := w.exitOf(next, "status")
+			out, _ := w.exitOf(next, "status", "-o", "wide")
 			if !strings.Contains(out, "copied to the voters") || strings.Contains(out, "still fetching") {
 				return errors.New(out)
 			}
@@ -142,7 +142,7 @@ func TestFlowCopiesDuringAnUpgrade(t *testing.T) {
 	w.talks(n2, "b")
 	w.talks(n3, "c")
 	harmless := w.whatIf("nobody", closeNobody) + " --since 7d"
-	w.Prints(n2, "status", "voter n1 keeps no copies")
+	w.Prints(n2, "status -o wide", "voter n1 keeps no copies")
 	for _, command := range []string{"audit replay " + harmless, "policy suggest", "observe --all-nodes"} {
 		w.Prints(n2, command, "INCOMPLETE: node n1 does not answer: its agent is too old")
 	}
@@ -156,7 +156,7 @@ func TestFlowCopiesDuringAnUpgrade(t *testing.T) {
 	n1.Agent.Stop()
 	n1.Binary = binary
 	w.Start(n1)
-	w.Prints(n2, "status", "copied to the voters up to")
+	w.Prints(n2, "status -o wide", "copied to the voters up to")
 	w.removes(n1, n2)
 	w.replays(n1, w.whatIf("all", closeAll), 1, "a adb denied 1", "b bdb denied 1")
 }

@@ -263,7 +263,7 @@ func TestReadersGetTheLog(t *testing.T) {
 		m.Agent.Kill()
 	}
 	w.restore(leader, backup)
-	w.Varve(leader, "log", "confirm-backup", w.PrintsMatch(leader, `confirm-backup (\d+)`, "status")[1])
+	w.Varve(leader, "log", "confirm-backup", w.PrintsMatch(leader, `confirm-backup (\d+)`, "status", "-o", "wide")[1])
 	w.endsWith(all, api.ErrNewEpoch)
 	w.endsWith(filtered, api.ErrNewEpoch)
 	w.curlSays(w.curl(leader, lost[0]), "the cluster has begun epoch 1")

@@ -108,7 +108,7 @@ func TestHostPortsWithoutPortmap(t *testing.T) {
 			e.published(e.n2, "two", both...)
 			e.Prints(e.n1, "endpoint get one", "40070:70/tcp, 40070:70/udp")
 			e.Prints(e.n1, "bpf lb list", "192.0.2.1:40070/tcp (host port)")
-			e.Prints(e.n1, "status", "2 served")
+			e.Prints(e.n1, "status -o wide", "2 served")
 
 			e.leadsTo("one", e.far, n1Addrs, farAddrs)
 			e.leadsTo("two", e.far, n2Addrs, farAddrs)
@@ -202,12 +202,12 @@ func (e *edge) newestEndpointWins(ports []string) {
 	e.leadsTo("next", e.far, n1Addrs, farAddrs)
 	e.leadsTo("next", e.other.NS, n1Addrs, e.other.addrs)
 	flowsReach("one", "next")
-	e.Prints(e.n1, "status", "which the newer endpoint default/next has")
+	e.Prints(e.n1, "status -o wide", "which the newer endpoint default/next has")
 	e.Varve(e.n1, "endpoint", "delete", "next")
 	flowsReach("one", "one")
 
 	e.published(e.n1, "thief", "30080:70")
-	e.Prints(e.n1, "status", "which service default/web has")
+	e.Prints(e.n1, "status -o wide", "which service default/web has")
 	e.each("the node port", e.fromOutside()[:1], echoPort, answers)
 }
 

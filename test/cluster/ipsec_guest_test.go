@@ -281,7 +281,7 @@ func TestIPsec(t *testing.T) {
 	w.newKeys(e, "another key file", func() { w.keyFile(n1, 1, 2); w.keyFile(n2, 1, 2) })
 	w.newKeys(e, "back to the first key", func() { w.keyFile(n2, 1); w.keyFile(n1, 1) })
 	w.keyText(n2, "3 rfc4106(gcm(aes)) "+fileKeys[2][1:]+" 128\n")
-	w.says("a wrong key file", n2, []string{"status"}, "line 1: the key is not 20, 28 or 36 bytes")
+	w.says("a wrong key file", n2, []string{"status", "-o", "wide"}, "line 1: the key is not 20, 28 or 36 bytes")
 	w.keyFile(n2, 1)
 	stop()
 
@@ -381,7 +381,8 @@ func (w *testCluster) boots(m *testcluster.Machine, from *container, to netip.Ad
 func (w *testCluster) flushed(m *testcluster.Machine, what string) {
 	w.Helper()
 	w.Exec(m.NS, "ip", "xfrm", what, "flush")
-	w.says("drift", m, []string{"status"}, map[string]string{"state": "the state of key", "policy": "the policy was missing"}[what])
+	w.says("drift", m, []string{"status", "-o", "wide"},
+		map[string]string{"state": "the state of key", "policy": "the policy was missing"}[what])
 }
 
 // says waits until a command prints something, whether it fails or not.

@@ -59,7 +59,7 @@ func TestLockdown(t *testing.T) {
 	late := w.run(n1, "late")
 	w.speaks("a new container", late.NS, other.addrs...)
 	w.isolated(late, big)
-	if out, _ := w.exitOf(n1, "status", "--verify"); !strings.Contains(out, "equal to the tables last written") {
+	if out, _ := w.exitOf(n1, "status", "-o", "wide", "--verify"); !strings.Contains(out, "equal to the tables last written") {
 		t.Errorf("the lockdown counts as drift: %s", out)
 	}
 

@@ -79,7 +79,7 @@ func TestStatusFindsDeadWayToNode(t *testing.T) {
 			w.Exec(w.Switch(), "nft",
 				fmt.Sprintf("table netdev fault { chain c { type filter hook egress device %s priority 0; %s drop; }; }", n2.Port(), c.drop))
 			w.checkSays(n1, "nodes", false, "node n2", c.says)
-			if out, err := n1.Varve(t.Context(), "status"); err == nil {
+			if out, err := n1.Varve(t.Context(), "status", "-o", "wide"); err == nil {
 				t.Errorf("status succeeds:\n%s", out)
 			}
 			w.Eventually("the cluster knows", func(ctx context.Context) error {
@@ -210,7 +210,7 @@ func stopProxy(w *testCluster, m *testcluster.Machine) (resume func()) {
 func TestProbesLeaveNoTrace(t *testing.T) {
 	t.Parallel()
 	w, n1 := withProxies(t)
-	if out := w.Varve(n1, "status", "--verify", "--wait=2m"); !strings.Contains(out, "nothing changed by others") {
+	if out := w.Varve(n1, "status", "-o", "wide", "--verify", "--wait=2m"); !strings.Contains(out, "nothing changed by others") {
 		t.Errorf("there is drift:\n%s", out)
 	}
 	seen := w.Varve(n1, "observe") + w.Varve(n1, "endpoint", "list")

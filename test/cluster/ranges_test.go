@@ -51,7 +51,7 @@ func TestMoreAddresses(t *testing.T) {
 		}
 		return nil
 	})
-	if drift := w.Varve(n1, "status"); strings.Contains(drift, "range ") {
+	if drift := w.Varve(n1, "status", "-o", "wide"); strings.Contains(drift, "range ") {
 		t.Errorf("the host is not as it should be:\n%s", drift)
 	}
 }

@@ -187,7 +187,7 @@ func TestWorkerGrowsWithAFullDisk(t *testing.T) {
 	n1.Agent.Kill()
 	stopProxy()
 	w.Eventually("the worker says why it waits", func(ctx context.Context) error {
-		if out, _ := worker.Varve(ctx, "status"); !strings.Contains(out, "is not the newest of this node") {
+		if out, _ := worker.Varve(ctx, "status", "-o", "wide"); !strings.Contains(out, "is not the newest of this node") {
 			return errors.New(out)
 		}
 		return nil

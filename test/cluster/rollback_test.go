@@ -166,7 +166,7 @@ func (w *testCluster) wantWayBack(previous string, earliest, latest time.Time) {
 			}
 			return nil
 		})
-		for _, command := range [][]string{{"status"}, {"cluster", "upgrade"}} {
+		for _, command := range [][]string{{"status", "-o", "wide"}, {"cluster", "upgrade"}} {
 			w.PrintsMatch(m, "(?s)go back to:? +"+previous+".*"+ends.Format(time.RFC3339)+".*Event.service_set", command...)
 		}
 	}
@@ -190,7 +190,7 @@ func TestUpgradeEndsByItself(t *testing.T) {
 	}
 	restart(n1, "--upgrade-finish=v9.0.1")
 	restart(n2, "--upgrade-finish-after=0", "--tofqdns-ttl-grace-period=1m")
-	w.PrintsMatch(n2, "tofqdns-ttl-grace-period: give them as environment variables", "status")
+	w.PrintsMatch(n2, "tofqdns-ttl-grace-period: give them as environment variables", "status", "-o", "wide")
 	for _, m := range w.nodes {
 		w.PrintsMatch(m, "(?s)Until: +you run .*corrections: +service-addresses", "cluster", "upgrade")
 	}

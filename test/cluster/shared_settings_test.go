@@ -29,7 +29,7 @@ func TestOneConfigurationForAllHosts(t *testing.T) {
 	}
 	for _, m := range w.nodes {
 		w.Must(m.Start())
-		says(m, "run `varve cluster create`", "status")
+		says(m, "run `varve cluster create`", "status", "-o", "wide")
 	}
 	says(n1, "start: wait", "doctor")
 	w.Varve(n1, "cluster", "create")
@@ -44,7 +44,7 @@ func TestOneConfigurationForAllHosts(t *testing.T) {
 	w.apply(n1, "web")
 
 	w.Must(n1.Reboot(), os.RemoveAll(n1.State()), n1.Start())
-	says(n1, "is no node yet", "status")
+	says(n1, "is no node yet", "status", "-o", "wide")
 	says(n1, "so the cluster exists", "cluster", "create")
 	n1.Agent.Stop()
 	w.Start(n1, w.Invitation(n2)[2:]...)

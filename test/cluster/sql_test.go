@@ -69,7 +69,7 @@ func TestTablesOfACluster(t *testing.T) {
 		})
 	}
 	connect(web, 1)
-	w.PrintsMatch(n3, "varve-tables-1 has the events up to revision", "status")
+	w.PrintsMatch(n3, "varve-tables-1 has the events up to revision", "status", "-o", "wide")
 	w.Varve(n3, export...)
 	w.Must(w.tablesHave(exported, 1))
 

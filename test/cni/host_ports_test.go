@@ -100,7 +100,7 @@ func TestPortMappingsAtTheSocket(t *testing.T) {
 	}
 
 	r.add(r.list, r.publishing("elsewhere", "203.0.113.9", 53))
-	r.Prints(r.machine, "status", "host port 203.0.113.9:53:80/tcp is not served; give an address that the node has")
+	r.Prints(r.machine, "status -o wide", "host port 203.0.113.9:53:80/tcp is not served; give an address that the node has")
 	many := make([]int, fsm.MaxHostPorts/2+1)
 	for i := range many {
 		many[i] = 1000 + i
@@ -117,5 +117,5 @@ func TestPortMappingsBesideKubeProxy(t *testing.T) {
 	r := newRuntime(t, "--kube-proxy-replacement=false")
 	r.dropPortmap()
 	r.add(r.list, r.publishing("web", "", 8080))
-	r.Prints(r.machine, "status", "endpoint shop/web: host ports need --kube-proxy-replacement")
+	r.Prints(r.machine, "status -o wide", "endpoint shop/web: host ports need --kube-proxy-replacement")
 }

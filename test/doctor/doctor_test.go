@@ -103,7 +103,7 @@ func TestRunningAgent(t *testing.T) {
 	status := func(what string, ok bool, says string) {
 		t.Helper()
 		testwait.Within(t, patience, what, func(ctx context.Context) error {
-			if out, err := m.Varve(ctx, "status"); (err == nil) != ok || !strings.Contains(out, says) {
+			if out, err := m.Varve(ctx, "status", "-o", "wide"); (err == nil) != ok || !strings.Contains(out, says) {
 				return fmt.Errorf("%v\n%s", err, out)
 			}
 			return nil

@@ -42,7 +42,7 @@ func TestMoveFromFlannel(t *testing.T) {
 	status := func(ok bool, says string) (out string) {
 		t.Helper()
 		testwait.Within(t, patience, "a status with "+says, func(ctx context.Context) (err error) {
-			out, err = m.Varve(ctx, "status")
+			out, err = m.Varve(ctx, "status", "-o", "wide")
 			if (err == nil) != ok || !strings.Contains(out, says) {
 				return fmt.Errorf("%v\n%s", err, out)
 			}

@@ -228,7 +228,7 @@ func (d *drill) catchUp(c cell) {
 	d.Must(os.RemoveAll(d.n1.State()))
 	d.makeStateDir(c.copy)
 	d.Must(d.n1.Start(d.flags()...))
-	d.PrintsMatch(d.n1, "start the agent with the line that `varve token create --voter` prints", "status")
+	d.PrintsMatch(d.n1, "start the agent with the line that `varve token create --voter` prints", "status", "-o", "wide")
 	d.n1.Agent.Stop()
 	d.start(d.n1, d.invitation(d.n2, d.steps(c, 1)[0])...)
 	d.votesAgain(d.n1)

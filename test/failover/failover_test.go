@@ -81,7 +81,7 @@ func idle(s *site) error {
 	if last := revision(); last != first {
 		return fmt.Errorf("%d events were appended", last-first)
 	}
-	if out, _ := s.up().Varve(s.Context(), "status"); !strings.Contains(out, "this node owns 2 of 8 addresses") {
+	if out, _ := s.up().Varve(s.Context(), "status", "-o", "wide"); !strings.Contains(out, "this node owns 2 of 8 addresses") {
 		return fmt.Errorf("varve status:\n%s", out)
 	}
 	return nil

@@ -40,7 +40,7 @@ func TestPoolIsTheNodesNetwork(t *testing.T) {
 			echo 2 >/proc/sys/net/ipv4/conf/all/arp_announce
 			ip address add 192.0.2.100/32 dev lo
 			ip address add 2001:db8::100/128 dev lo`)
-		says("conflict: node worker has 192.0.2.100, which the service default/s", "status")
+		says("conflict: node worker has 192.0.2.100, which the service default/s", "status", "-o", "wide")
 		s.Sh(s.client.NS, "ip neighbour flush dev eth0")
 	}))
 	s.answer(owners{netip.MustParseAddr("192.0.2.100"): nil, netip.MustParseAddr("2001:db8::100"): nil})

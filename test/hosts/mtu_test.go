@@ -26,7 +26,7 @@ func TestAnMTUThatDoesNotFitIsLowered(t *testing.T) {
 	small := s.podWithMTU(n1, "small", 1300)
 	s.hasMTU(plain, 1450)
 	s.hasMTU(jumbo, 1450)
-	s.Prints(n1, "status", "containers have MTU 1450; lowered from --mtu 1500", "default/jumbo is lowered from 9000 to 1450")
+	s.Prints(n1, "status -o wide", "containers have MTU 1450; lowered from --mtu 1500", "default/jumbo is lowered from 9000 to 1450")
 
 	s.Start(n2, s.Invitation(n1, "--worker")...)
 	s.hasMTU(plain, 1400)
@@ -36,7 +36,7 @@ func TestAnMTUThatDoesNotFitIsLowered(t *testing.T) {
 	s.hasMTU(plain, 1500)
 	s.hasMTU(jumbo, 1550)
 	s.hasMTU(small, 1300)
-	s.Prints(n1, "status", "containers have MTU 1500; the MTU of endpoint")
+	s.Prints(n1, "status -o wide", "containers have MTU 1500; the MTU of endpoint")
 
 	far := s.pod(n2, "far")
 	s.reaches(far.NS, small.addr, 80)

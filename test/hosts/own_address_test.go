@@ -29,5 +29,5 @@ func TestContainerGetsNoAddressOfItsHost(t *testing.T) {
 	}
 
 	s.IPBatch(m.NS, fmt.Sprintf("route add local %s dev lo", first.IPv4))
-	s.PrintsMatch(m, "the host has the address "+first.IPv4.String()+" of endpoint default/first", "status")
+	s.PrintsMatch(m, "the host has the address "+first.IPv4.String()+" of endpoint default/first", "status", "-o", "wide")
 }

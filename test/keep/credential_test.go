@@ -49,7 +49,7 @@ func TestNoPasswordLeaks(t *testing.T) {
 	s.Start(m, "--bpf-lb-sock=false", "--dns-proxy=off", "--log-level=debug", "--bgp-passwords-dir", passwords, "--bgp-speaker=external",
 		"--jetstream", "nats://127.0.0.1:4222", "--jetstream-credentials", passwords)
 	s.Apply(m, "service", routerWithPassword)
-	s.PrintsMatch(m, "jetstream.*127.0.0.1:4222|jetstream.*no servers", "status")
+	s.PrintsMatch(m, "jetstream.*127.0.0.1:4222|jetstream.*no servers", "status", "-o", "wide")
 
 	report := filepath.Join(t.TempDir(), "report.tar.gz")
 	s.Varve(m, "bugtool", "-f", report)

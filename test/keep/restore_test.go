@@ -70,7 +70,7 @@ func TestAnOperatorDecidesAboutTheEventsOfAWorker(t *testing.T) {
 			s := newSite(t)
 			voter, worker := s.behindItsWorker("--worker", s.backUp)
 			s.Must(voter.Restart())
-			choice := s.PrintsMatch(voter, `confirm-backup (\d+) takes the later events of node n2. Give (\d+) instead`, "status")
+			choice := s.PrintsMatch(voter, `confirm-backup (\d+) takes the later events of node n2. Give (\d+) instead`, "status", "-o", "wide")
 			s.fails(voter, "log confirm-backup 999", choice[1], choice[2])
 			s.Prints(worker, "policy list", "later")
 			s.Varve(voter, "log", "confirm-backup", map[bool]string{true: choice[1], false: choice[2]}[takes])
@@ -84,7 +84,7 @@ func TestARestoredVoterWaitsForASilentNode(t *testing.T) {
 	voter, second := s.behindItsWorker("--voter", s.backUp)
 	second.Agent.Stop()
 	s.Must(voter.Restart())
-	s.PrintsMatch(voter, "cannot be asked.*: n2", "status")
+	s.PrintsMatch(voter, "cannot be asked.*: n2", "status", "-o", "wide")
 	s.Must(second.Restart())
 	s.wantOneLog(voter, second, true)
 }
@@ -98,7 +98,7 @@ func TestALostCAIsNotReplacedUnasked(t *testing.T) {
 	s.Must(err)
 	restartAfter := func(damage error) (revision string) {
 		s.Must(damage, m.Restart())
-		return s.PrintsMatch(m, `authority.pem, is lost or damaged.*confirm-backup (\d+)`, "status")[1]
+		return s.PrintsMatch(m, `authority.pem, is lost or damaged.*confirm-backup (\d+)`, "status", "-o", "wide")[1]
 	}
 	m.Agent.Stop()
 	restartAfter(os.WriteFile(path, slices.Concat(intact[:100], []byte("!"), intact[101:]), 0o600))
@@ -117,7 +117,7 @@ func TestBackupsKeepKeysAndShowTheirAge(t *testing.T) {
 	voter, worker, dir := s.AddMachine("n1"), s.AddMachine("n2"), filepath.Join(t.TempDir(), "backup")
 	s.Start(voter, quick...)
 	s.Start(worker, slices.Concat(s.Invitation(voter, "--worker"), quick)...)
-	s.Prints(voter, "status", "NO BACKUP")
+	s.Prints(voter, "status -o wide", "NO BACKUP")
 	s.Varve(worker, "log", "backup", "--with-keys", "--if-voter", dir)
 	if _, err := os.Stat(dir); err == nil {
 		t.Error("a worker has made a backup")
@@ -130,7 +130,7 @@ func TestBackupsKeepKeysAndShowTheirAge(t *testing.T) {
 	}
 	voter.Agent.Stop()
 	s.Restart(voter)
-	s.PrintsMatch(voter, `the newest backup is \d+s old`, "status")
+	s.PrintsMatch(voter, `the newest backup is \d+s old`, "status", "-o", "wide")
 	s.Prints(voter, "status -o json", "without a new copy of the keys", dir)
 
 	s.Must(os.Truncate(filepath.Join(voter.State(), "authority.pem"), 500))

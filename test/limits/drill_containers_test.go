@@ -185,7 +185,7 @@ func TestDrillOfLocalAddresses(t *testing.T) {
 	d.wantError("far above", `enforcement.*\b16384\b`, func(ctx context.Context) (status error) {
 		addAddresses(limit, 3*limit)
 		d.Must(testwait.PollEvery(ctx, time.Second, func(ctx context.Context) error {
-			status = d.command("status")(ctx)
+			status = d.command("status -o wide")(ctx)
 			if status == nil || !strings.Contains(status.Error(), "no room for") {
 				return fmt.Errorf("the status is %w", status)
 			}

@@ -36,7 +36,7 @@ func TestAChangeWaitsForLargerMaps(t *testing.T) {
 		d.m.Agent.Stop()
 		d.Start(d.m, "--dns-proxy=off", "--bpf-lb-sock=false")
 		d.wantAccepted(command, d.command(command, path))
-		d.Prints(d.m, "status", "229376")
+		d.Prints(d.m, "status -o wide", "229376")
 		d.VarveLine(d.m, "policy delete cnp/default/p")
 	}
 }
@@ -76,7 +76,7 @@ func TestALaterPodIsLockedDown(t *testing.T) {
 	d.wantError("the label", "egress of default/client.*"+tooLarge, d.command("endpoint label client app=late"))
 	locked, question := d.revision(), fmt.Sprintf(" --from client --to %s --port 8191", ipv4(32767))
 	for _, when := range []string{"at first", "after a restart"} {
-		d.wantError("status "+when, "lockdown: all egress of default/client.*"+tooLarge, d.command("status"))
+		d.wantError("status "+when, "lockdown: all egress of default/client.*"+tooLarge, d.command("status -o wide"))
 		for _, command := range []string{"audit why", "policy verdict", "audit bisect"} {
 			d.wantError(command+" "+when, "(?i)lockdown|does not fit", d.printed(command+question))
 		}

@@ -93,7 +93,7 @@ func TestTheCAIsRotatedWithoutAnOutage(t *testing.T) {
 	n1.Agent.Kill()
 	w.Varve(n3, "cluster", "rotate-ca")
 	w.Prints(n3, "cluster rotate-ca", "a rotation is under way since")
-	w.Prints(worker, "status", "a rotation is under way")
+	w.Prints(worker, "status -o wide", "a rotation is under way")
 	w.Prints(n2, "cluster retire-ca", "these need the old CA: node n1, ")
 	w.Restart(n1)
 	callWith(anna)

@@ -135,7 +135,7 @@ func (c *cluster) record(flags ...string) {
 		"--socket", c.path("socket"), "--prometheus-serve-addr=127.0.0.1:9962",
 	}
 	c.recorder = c.start(varveBinary, append(args, flags...)...)
-	c.says("status", "log has all changes", "(context prod)")
+	c.says("status -o wide", "log has all changes", "(context prod)")
 }
 
 func (c *cluster) output(ctx context.Context, command string) string {

@@ -58,12 +58,12 @@ func TestEachCNIJudgesInItsWay(t *testing.T) {
 	c.pod("shop/router", "192.0.2.2", "", "hostNetwork: true")
 	c.apply(ingress("db", "{ipBlock: {cidr: 0.0.0.0/0}}"), ingress("web", "{podSelector: {matchLabels: {app: router}}}"))
 	c.record()
-	c.says("status", "the CNI is not known")
+	c.says("status -o wide", "the CNI is not known")
 	c.why("shop/web", "shop/db", "undecided", "CNIs differ")
 	c.why("shop/router", "shop/db", "allowed", "node:n2")
 
 	c.apply(daemonSet("calico-node"))
-	c.says("status", "Calico (DaemonSet kube-system/calico-node)")
+	c.says("status -o wide", "Calico (DaemonSet kube-system/calico-node)")
 	c.why("shop/web", "shop/db", "allowed ", "!undecided")
 	c.why("node:n1", "shop/db", "allowed ", "!undecided")
 
@@ -73,7 +73,7 @@ func TestEachCNIJudgesInItsWay(t *testing.T) {
 			selector + `"}}`
 	}
 	c.apply(calico("app == 'cache' || has(gpu)"))
-	c.says("status", "NetworkPolicy shop/own")
+	c.says("status -o wide", "NetworkPolicy shop/own")
 	c.why("shop/web", "shop/db", "allowed ", "!undecided")
 	c.apply(calico("app == 'db'"))
 	c.why("shop/web", "shop/db", "undecided", "argo", "changed NetworkPolicy shop/own", "+ selector: app == 'db'",
@@ -102,7 +102,7 @@ func TestCiliumsSettingsCount(t *testing.T) {
 	c.why("shop/web", "203.0.113.1", "allowed ")
 
 	c.kubectl("-n", "kube-system", "patch", "configmap", "cilium-config", "-p", `{"data": {"enable-policy": "always"}}`)
-	c.says("status", "enable-policy=always")
+	c.says("status -o wide", "enable-policy=always")
 	c.why("shop/web", "203.0.113.1", "denied ", "!undecided")
 }
 

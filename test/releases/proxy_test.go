@@ -108,7 +108,7 @@ func externalProxyIsNamed(t *testing.T, older string) {
 	r.start(r.node, today, "--dns-proxy=external")
 	r.resolve("meanwhile.good.test")
 	r.Eventually("a status that names the process", func(ctx context.Context) error {
-		out, err := r.node.Varve(ctx, "status")
+		out, err := r.node.Varve(ctx, "status", "-o", "wide")
 		if err == nil ||
 			!strings.Contains(strings.Join(strings.Fields(out), " "), fmt.Sprintf("restart the DNS proxy (process %d)", proxy.PID())) {
 			return fmt.Errorf("it says %v:\n%s", err, out)

@@ -86,7 +86,7 @@ func TestStatusFindsDeadService(t *testing.T) {
 // statusSays waits until `varve status` succeeds or fails with a text.
 func (n *node) statusSays(ok bool, want string) {
 	n.Eventually("the status says "+want, func(context.Context) error {
-		out, err := n.machine.Varve(n.Context(), "status")
+		out, err := n.machine.Varve(n.Context(), "status", "-o", "wide")
 		if said := fmt.Sprint(out, err); (err == nil) != ok || !strings.Contains(said, want) {
 			time.Sleep(time.Second) // a command needs much processor time
 			return errors.New(said)

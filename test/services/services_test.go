@@ -377,7 +377,7 @@ E`)
 	n.args = nil
 	n.start()
 	n.Eventually("varve serves", func(context.Context) error {
-		if out := n.Varve(n.machine, "status"); !strings.Contains(out, "all clients reach them") {
+		if out := n.Varve(n.machine, "status", "-o", "wide"); !strings.Contains(out, "all clients reach them") {
 			return errors.New(out)
 		}
 		return nil

@@ -75,7 +75,7 @@ func (h host) await(script string) {
 func (h host) awaitFailure(want string) {
 	h.kit.Helper()
 	h.kit.Eventually("a status with "+want, func(ctx context.Context) error {
-		if out, err := h.Varve(ctx, "status"); err == nil || !strings.Contains(out+err.Error(), want) {
+		if out, err := h.Varve(ctx, "status", "-o", "wide"); err == nil || !strings.Contains(out+err.Error(), want) {
 			return fmt.Errorf("the status is:\n%s", out)
 		}
 		return nil

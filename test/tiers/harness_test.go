@@ -64,7 +64,7 @@ func (w *twoNodes) settle() (revision uint64) {
 func (w *twoNodes) verify() {
 	w.Helper()
 	for _, m := range []*testcluster.Machine{w.n1, w.n2} {
-		w.Prints(m, "status --verify", "equal to the tables computed from the log")
+		w.Prints(m, "status --verify -o wide", "equal to the tables computed from the log")
 		w.Prints(m, "audit verify", "the log explains everything that was in force")
 	}
 }

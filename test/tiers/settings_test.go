@@ -34,7 +34,7 @@ func TestPolicySettings(t *testing.T) {
 			w.Start(m, flags...)
 		}
 		w.Eventually("the settings are in force", func(ctx context.Context) error {
-			out, err := w.n2.Varve(ctx, "status")
+			out, err := w.n2.Varve(ctx, "status", "-o", "wide")
 			if !strings.Contains(out, status) || strings.Contains(out, "other settings") {
 				return fmt.Errorf("status (%w):\n%s", err, out)
 			}
