@@ -110,13 +110,9 @@ func namedRanges(view fsm.View, a *Answer) (all []netip.Prefix) {
 		}
 	}
 	for p := range view.Policies() {
-		if !namespaces[p.Ref.Namespace] {
-			continue
+		if namespaces[p.Ref.Namespace] {
+			all = appendRanges(all, p.Policy)
 		}
-		p.RefersTo(func(peer *policy.Peer) bool {
-			all = append(append(all, peer.CIDR), peer.Except...)
-			return false
-		})
 	}
 	if client := a.From.Endpoint; client != nil {
 		for n := range view.NamesOf(client.Ref) {
@@ -126,6 +122,17 @@ func namedRanges(view fsm.View, a *Answer) (all []netip.Prefix) {
 		}
 	}
 	return validRanges(all)
+}
+
+func appendRanges(all []netip.Prefix, p *policy.Policy) []netip.Prefix {
+	for _, spec := range p.Specs {
+		for _, rule := range spec.Rules {
+			for _, peer := range rule.Peers {
+				all = append(append(all, peer.CIDR), peer.Except...)
+			}
+		}
+	}
+	return all
 }
 
 // clusterRanges returns the addresses of nodes, pods and services. They are not the world.

@@ -83,7 +83,7 @@ func writeManifests(out *output.Printer, resp *varvev1.ListObjectsResponse) erro
 			problems = append(problems, human.Printable(o.Stream+" is left out: "+o.Inexact))
 		}
 	}
-	if _, err := io.WriteString(out.Stdout, strings.Join(documents, "---\n")); err != nil || len(problems) == 0 {
+	if _, err := io.WriteString(out.Data, strings.Join(documents, "---\n")); err != nil || len(problems) == 0 {
 		return err
 	}
 	return exit.Nof("%s\nwrite these manifests by hand; -o json shows what varve has of them", strings.Join(problems, "\n"))

@@ -198,7 +198,7 @@ func printMigration(out *output.Printer, r *Report, answer finding.Report) error
 	text, err := yaml.Marshal(r.Values) // as Helm reads it
 	if err == nil {
 		fmt.Fprintln(w)
-		fmt.Fprintf(out.Stdout, "# Values for varve's chart. Add image.repository and image.tag.\n%s", text)
+		fmt.Fprintf(out.Data, "# Values for varve's chart. Add image.repository and image.tag.\n%s", text)
 	}
 	return err
 }

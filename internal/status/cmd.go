@@ -18,10 +18,11 @@ import (
 	"github.com/varve-net/varve/internal/kit/cli/calls"
 	"github.com/varve-net/varve/internal/kit/cli/cmdline"
 	"github.com/varve-net/varve/internal/kit/cli/connection"
-	"github.com/varve-net/varve/internal/kit/cli/exit"
 	"github.com/varve-net/varve/internal/kit/cli/human"
 	"github.com/varve-net/varve/internal/kit/cli/output"
 	"github.com/varve-net/varve/internal/kit/cli/render"
+	"github.com/varve-net/varve/internal/kit/cli/report"
+	"github.com/varve-net/varve/verdict/finding"
 )
 
 // The code in cmd*.go has the commands that report on an installation: status and version.
@@ -78,13 +79,8 @@ each: the latency of the last answer, and how many of the last ten probes were l
 			if resp.Msg.Limit != nil {
 				return showLimit(out, resp.Msg)
 			}
-			if err := out.Print(resp.Msg, func() { showStatus(conn, out, resp.Msg, &req) }); err != nil {
-				return err
-			}
-			if !healthy(resp.Msg, req.Verify) {
-				return exit.ErrNo
-			}
-			return nil
+			answer := finding.Report{Broken: !healthy(resp.Msg, req.Verify)}
+			return report.Print(out, resp.Msg, answer, func() { showStatus(conn, out, resp.Msg, &req) })
 		}),
 	}
 	cmd.Flags().BoolVar(&req.Verify, "verify", false, "compare all BPF maps with the tables computed from the log")

@@ -90,7 +90,7 @@ func TestWhatBroke(t *testing.T) {
 	credential := filepath.Join(k.Dir, "team.pem")
 	k.Varve(n1, "certificate", "create", "team", "--namespaces", "shop", "-o", credential)
 	team := []string{"VARVE_CREDENTIAL=" + credential, "VARVE_SERVER=" + n1.Addr.String()}
-	has(list(1, team), "shop/web", "revision "+bad, "!unix:uid")
+	has(list(1, team), "shop/web", "revision "+bad, "!Cause: root")
 	has(list(1, team, "-o", "json"), "shop/web", "!bank", "!cleint", "!db-0", "!log revert")
 
 	page := w.scrape(metrics)

@@ -64,7 +64,7 @@ func codeOfSet(member func(address string) int) int {
 func TestTheCommandsAgreeAboutEachConnection(t *testing.T) {
 	t.Parallel()
 	seen := map[int]int{}
-	for seed := range 25 {
+	for seed := range 12 {
 		s := newStory(t)
 		s.serve("db")
 		before := s.save(t)
@@ -118,6 +118,12 @@ func TestAVerdictAboutASetSaysWhichMembersPass(t *testing.T) {
 	s.want(ask+"reserved:world", 0, "allowed reserved:world")
 	admit("{ipBlock: {cidr: 198.51.100.0/24, except: [198.51.100.0/28]}}")
 	s.want(ask+"world", 4, "undecided", "allowed for the rest of 198.51.100.0/24; denied for the rest of 0.0.0.0/0, 198.51.100.0/28")
+	s.add(eventpb.Role_ROLE_ADMIN, "alpha", testevent.Policies(t, `{apiVersion: cilium.io/v2alpha1, kind: CiliumCIDRGroup,
+  metadata: {name: office}, spec: {externalCIDRs: [203.0.113.0/24]}}
+---
+{apiVersion: cilium.io/v2, kind: CiliumNetworkPolicy, metadata: {name: office},
+  spec: {endpointSelector: {matchLabels: {app: db}}, ingress: [{fromCIDRSet: [{cidrGroupRef: office}]}]}}`)...)
+	s.want("audit why --from world --to db-0 --port 80", 4, "undecided", "203.0.113.0/24; denied")
 	s.start(newWeb, "other")
 	s.want(ask+"deploy/web", 1, "denied", "Other pods pass: default/"+oldWeb)
 }

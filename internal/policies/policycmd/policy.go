@@ -144,7 +144,7 @@ func showPolicy(out *output.Printer, p *varvev1.Policy) error {
 	if err != nil {
 		return fmt.Errorf("manifest of %s: %w", policyref.Arg(p.Ref), err)
 	}
-	_, err = fmt.Fprintf(out.Stdout, "\n%s", text)
+	_, err = fmt.Fprintf(out.Data, "\n%s", text)
 	return err
 }
 

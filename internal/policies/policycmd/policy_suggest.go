@@ -69,7 +69,7 @@ gone, or none is recorded: then the policies may lack connections.`,
 // printPolicies prints a manifest, as it is or in JSON.
 func printPolicies(out *output.Printer, manifest string) error {
 	if out.Format != output.JSON {
-		_, err := fmt.Fprint(out.Stdout, manifest)
+		_, err := fmt.Fprint(out.Data, manifest)
 		return err
 	}
 	list := map[string]any{"apiVersion": "v1", "kind": "List", "items": []any{}}

@@ -53,7 +53,7 @@ export function who(actor: string): string {
   if (actor.startsWith("kubernetes:")) return `${actor} (field manager)`;
   const field = (key: string) => new RegExp(`(?:^|[:,])${key}=([^,]+)`).exec(actor)?.[1];
   const uid = field("uid");
-  return field("login") ?? field("name") ?? field("node") ?? (uid === "0" ? "root" : uid ? `user ${uid}` : actor || "somebody");
+  return field("login_user") ?? field("login") ?? field("user") ?? field("name") ?? field("node") ?? (uid === "0" ? "root" : uid ? `user ${uid}` : actor || "somebody");
 }
 
 let ink: CanvasRenderingContext2D | null = null;
