@@ -281,7 +281,7 @@ func (r resolver) policy(q Question) (*Answer, error) {
 	r.assumePortless(a)
 	own, source := r.sender(a)
 	if own == nil {
-		return r.betweenNodes(a.concludePolicy()), r.doubtRoute(a)
+		return r.betweenNodes(a.concludePolicy()), r.gapOfRoute(a)
 	}
 	q.From, q.To = source, a.To
 	arrives, err := r.ask(q)

@@ -224,7 +224,7 @@ func (r resolver) backends(q Question, x *fsm.Service, c client, chosen []projec
 		if err != nil {
 			return nil, err
 		}
-		if err := r.doubtMasquerade(a, x, c); err != nil {
+		if err := r.gapOfMasquerade(a, x, c); err != nil {
 			return nil, err
 		}
 		about.Backends = append(about.Backends, a)

@@ -11,8 +11,8 @@ import (
 
 // Other programs may choose the source address that a server sees. The log does not have their routes and rules.
 
-// doubtSource makes an answer undecided if the server's policy would treat the client otherwise as source. who may choose that.
-func (r resolver) doubtSource(a *Answer, source Party, who, what string) error {
+// gapOfSource makes an answer undecided if the server's policy would treat the client otherwise as source. who may choose that.
+func (r resolver) gapOfSource(a *Answer, source Party, who, what string) error {
 	if !a.Egress.Allowed || a.To.Endpoint == nil {
 		return nil
 	}
@@ -25,8 +25,8 @@ func (r resolver) doubtSource(a *Answer, source Party, who, what string) error {
 	return err
 }
 
-// doubtRoute considers that a node calls the containers of another network from its own address in that network, as from flannel.1.
-func (r resolver) doubtRoute(a *Answer) error {
+// gapOfRoute considers that a node calls the containers of another network from its own address in that network, as from flannel.1.
+func (r resolver) gapOfRoute(a *Answer) error {
 	node, to := a.From.Node, a.To.Endpoint
 	if node == nil || to == nil || !to.Routed {
 		return nil
@@ -36,15 +36,15 @@ func (r resolver) doubtRoute(a *Answer) error {
 	if to.Node == node.Name || !source.IsValid() {
 		return nil
 	}
-	return r.doubtSource(a, Party{Addr: source}, "The routes of node "+node.Name, source.String())
+	return r.gapOfSource(a, Party{Addr: source}, "The routes of node "+node.Name, source.String())
 }
 
-// doubtMasquerade considers that kube-proxy replaces the address of a client outside the cluster.
-func (r resolver) doubtMasquerade(a *Answer, x *fsm.Service, c client) error {
+// gapOfMasquerade considers that kube-proxy replaces the address of a client outside the cluster.
+func (r resolver) gapOfMasquerade(a *Answer, x *fsm.Service, c client) error {
 	if a.KubeProxyNode == "" || c.scope != abi.ScopeOutside || x.Set.ExternalLocal {
 		return nil
 	}
-	return r.doubtSource(a, Party{Identity: uint32(abi.WorldPeer(a.To.Addr.Is6()))}, "kube-proxy", "of a node")
+	return r.gapOfSource(a, Party{Identity: uint32(abi.WorldPeer(a.To.Addr.Is6()))}, "kube-proxy", "of a node")
 }
 
 // addressNear returns the address of a node that has the longest prefix in common with another address.

@@ -162,7 +162,7 @@ func (r *replayRun) evaluateRowNow(f *flowCount) (q *verdict.Question, found flo
 			q, found = asked, other
 			continue
 		}
-		found.doubt(&other, missingPods)
+		found.leaveUndecided(&other, missingPods)
 	}
 	return q, found, nil
 }

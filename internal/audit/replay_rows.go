@@ -24,8 +24,8 @@ const (
 // evaluation gives the result for one flow, in the past or in the present.
 type evaluation func(*flowCount) (*verdict.Question, flowResult, error)
 
-// doubt makes the result of a row undecided if one of its flows may have another result.
-func (x *flowResult) doubt(other *flowResult, missing ...string) {
+// leaveUndecided makes the result of a row undecided if one of its flows may have another result.
+func (x *flowResult) leaveUndecided(other *flowResult, missing ...string) {
 	same := x.is == other.is && (x.missing == nil) == (other.missing == nil)
 	agrees := x.differs() == other.differs() && (!x.differs() || same)
 	if other.unexplained || agrees {
@@ -79,7 +79,7 @@ func (r *replayRun) doubtRow(f *flowCount, q *verdict.Question, found *flowResul
 		if err != nil {
 			return err
 		}
-		found.doubt(&other, missing...)
+		found.leaveUndecided(&other, missing...)
 		lacks, err := r.unknownContent(variant, asked)
 		if err != nil {
 			return err

@@ -7,9 +7,9 @@ import (
 	"github.com/varve-net/varve/verdict/finding"
 )
 
-// doubtShortName adds a caveat if a flip says only that a short name, such as db.shop, has become that of a service.
+// checkShortName adds a caveat if a flip says only that a short name, such as db.shop, has become that of a service.
 // Without the service, the name counts as one outside the cluster, although it may lead nowhere.
-func (a *Auditor) doubtShortName(ctx context.Context, w *Why) error {
+func (a *Auditor) checkShortName(ctx context.Context, w *Why) error {
 	q, answer, flip := w.Query, w.Answer, w.Flip
 	becameDenied := flip != nil && flip.Before == Allowed && flip.After == Denied
 	if !becameDenied || answer.Service == nil || answer.Name == nil {

@@ -127,7 +127,7 @@ func (a *Auditor) why(ctx context.Context, q Query, at log.Revision, in *inquiry
 	if q.supposed != nil {
 		out.assume(finding.LastAddresses)
 	}
-	if err := a.doubtShortName(ctx, out); err != nil {
+	if err := a.checkShortName(ctx, out); err != nil {
 		return nil, err
 	}
 	chain.follow(answer)

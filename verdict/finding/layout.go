@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"unicode"
 	"unicode/utf8"
 )
 
@@ -88,13 +87,16 @@ func (r Report) paragraphs(l Layout) (all []paragraph) {
 	return all
 }
 
+// commonWords begin sentences, and are no names.
+var commonWords = []string{"A", "Flows", "It", "No", "Node", "Something", "The", "These"}
+
 // incomplete marks the sentence of a gap. Without the full stop, a time at the end can be copied.
 func incomplete(sentence string) string {
-	text := []rune(strings.TrimSuffix(sentence, "."))
-	if len(text) > 1 && !unicode.IsUpper(text[1]) {
-		text[0] = unicode.ToLower(text[0])
+	first, rest, _ := strings.Cut(strings.TrimSuffix(sentence, "."), " ")
+	if slices.Contains(commonWords, first) {
+		first = strings.ToLower(first)
 	}
-	return "INCOMPLETE: " + string(text)
+	return "INCOMPLETE: " + first + " " + rest
 }
 
 // shorten drops findings until the rest fits into MaxLines of MaxColumns. It keeps the block of the remedy, or else one diff.

@@ -26,8 +26,8 @@ type Reading struct {
 }
 
 // Environments returns the environments that change, or else one. Its first reading has all gaps and all warnings.
-// doubts yields the other arrangements of roots that may be true and that change, each with one reading and its condition.
-func Environments(sources [2]*Source) (changed []Environment, doubts iter.Seq[Environment]) {
+// alternatives yields the other arrangements of roots that may be true and that change, each with one reading and its condition.
+func Environments(sources [2]*Source) (changed []Environment, alternatives iter.Seq[Environment]) {
 	strays := dropStrayPolicies(sources)
 	l := newLayout(sources)
 	l.incomplete = strays != nil
@@ -46,7 +46,7 @@ func Environments(sources [2]*Source) (changed []Environment, doubts iter.Seq[En
 		first.opaque[text] = text
 	}
 	first.warnings = slices.Concat(first.warnings, first.twice, warnings, strays, sources[0].notes, sources[1].notes)
-	return changed, l.doubts(groups)
+	return changed, l.alternatives(groups)
 }
 
 // sides returns the objects of some units. Of two copies, that of the earlier unit is in force.
@@ -137,8 +137,8 @@ func (l *layout) fill(group []*unit, limit distance, covered map[*unit]bool) []*
 	return group
 }
 
-// doubts yields the arrangements that differ from the likely groups: with more units, with fewer, and in other pairs.
-func (l *layout) doubts(likely [][]*unit) iter.Seq[Environment] {
+// alternatives yields the arrangements that differ from the likely groups: with more units, with fewer, and in other pairs.
+func (l *layout) alternatives(likely [][]*unit) iter.Seq[Environment] {
 	return func(yield func(Environment) bool) {
 		more := true
 		try := func(group []*unit, name string, others []*unit, where string) {

@@ -234,8 +234,8 @@ func (s *Side) addService(file string, o input.Object) (err error) {
 	return nil
 }
 
-// undecided returns a doubt for each of the opaque objects that are not the same on both sides.
-func undecided(sides [2]*Side) (doubts []finding.Gap) {
+// undecided returns a gap for each of the opaque objects that are not the same on both sides.
+func undecided(sides [2]*Side) (gaps []finding.Gap) {
 	names := map[string]bool{}
 	for i, s := range sides {
 		for content, name := range s.opaque {
@@ -249,9 +249,9 @@ func undecided(sides [2]*Side) (doubts []finding.Gap) {
 	}
 	for _, text := range slices.Sorted(maps.Keys(names)) {
 		name, why, _ := strings.Cut(text, ": ") // a gap has the text of its error
-		doubts = append(doubts, policydiff.CoverageGap(name, why))
+		gaps = append(gaps, policydiff.CoverageGap(name, why))
 	}
-	return doubts
+	return gaps
 }
 
 func hasSpec(o input.Object) bool {

@@ -103,7 +103,7 @@ func (c *Change) dropRangesWithoutNodes() {
 
 // unusedGroups returns the groups of ranges that change, although no policy refers to them. Without a cluster, the
 // policies that do so may be elsewhere.
-func (c *Change) unusedGroups() (doubts []finding.Gap) {
+func (c *Change) unusedGroups() (gaps []finding.Gap) {
 	all := slices.Concat(c.Policies[:]...)
 	var unused []string
 	for _, g := range all {
@@ -123,9 +123,9 @@ func (c *Change) unusedGroups() (doubts []finding.Gap) {
 	}
 	slices.Sort(unused)
 	for _, group := range slices.Compact(unused) {
-		doubts = append(doubts, policydiff.CoverageGap(group, "no policy of the input refers to this group, but others may"))
+		gaps = append(gaps, policydiff.CoverageGap(group, "no policy of the input refers to this group, but others may"))
 	}
-	return doubts
+	return gaps
 }
 
 // resolveRule replaces the references of a rule by their members. differs has each reference, and says whether the two

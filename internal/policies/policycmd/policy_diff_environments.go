@@ -20,7 +20,7 @@ type compareFunc = func([2]*manifests.Side) (*diffReport, error)
 
 // compareAll returns the report of the first environment that changes, with those of the others.
 func compareAll(sources [2]*manifests.Source, compare compareFunc) (first *diffReport, _ error) {
-	environments, doubts := manifests.Environments(sources)
+	environments, alternatives := manifests.Environments(sources)
 	for i, e := range environments {
 		if i >= maxEnvironments {
 			first.change.Gaps = append(first.change.Gaps,
@@ -46,7 +46,7 @@ func compareAll(sources [2]*manifests.Source, compare compareFunc) (first *diffR
 	if first.hasRow([]policydiff.ChangeKind{policydiff.Opened}) {
 		return first, nil
 	}
-	return first, first.addDoubts(doubts, compare)
+	return first, first.addAlternatives(alternatives, compare)
 }
 
 // compareReadings returns a report for each reading. Each row is in one of them, under the conditions that it needs.
@@ -104,8 +104,8 @@ func intersect(a, b []string) []string {
 	return slices.DeleteFunc(slices.Clone(a), func(text string) bool { return !slices.Contains(b, text) })
 }
 
-// addDoubts adds what changes if the roots are arranged otherwise. If the report has rows, it adds only what opens.
-func (r *diffReport) addDoubts(doubts iter.Seq[manifests.Environment], compare compareFunc) error {
+// addAlternatives adds what changes if the roots are arranged otherwise. If the report has rows, it adds only what opens.
+func (r *diffReport) addAlternatives(alternatives iter.Seq[manifests.Environment], compare compareFunc) error {
 	listed := map[string]bool{}
 	for _, one := range r.all() {
 		for _, c := range one.Changes {
@@ -113,7 +113,7 @@ func (r *diffReport) addDoubts(doubts iter.Seq[manifests.Environment], compare c
 		}
 	}
 	onlyOpening, count := len(listed) > 0, 0
-	for e := range doubts {
+	for e := range alternatives {
 		reading := e.Readings[0]
 		count++
 		if count > maxEnvironments {

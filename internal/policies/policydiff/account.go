@@ -96,8 +96,8 @@ func (s *standIns) peerSelector(st statement) *selector {
 type question struct {
 	statement
 	subjectWitnesses, peerWitnesses []Peer
-	// doubt says why the statement may have an effect, even if the stand-ins show none.
-	doubt string
+	// gap says why the statement may have an effect, even if the stand-ins show none.
+	gap string
 }
 
 // ruleIndex finds the rules that may apply to the same subjects.
@@ -243,13 +243,13 @@ func (s *standIns) question(st statement, related []*rule, ends [2]surroundings)
 		}
 	}
 	subjects, complete := s.witnesses(st.subjects, st.side, subjectEnd, &ends[subjectEnd])
-	q := &question{statement: st, subjectWitnesses: subjects, doubt: s.doubt(st, related, upsetting)}
+	q := &question{statement: st, subjectWitnesses: subjects, gap: s.gap(st, related, upsetting)}
 	for _, x := range s.peerSelectors(&st.these[0]) {
 		found, all := s.witnesses(x, st.side, peerEnd, &ends[peerEnd])
 		q.peerWitnesses, complete = append(q.peerWitnesses, found...), complete && all
 	}
 	if !complete {
-		q.doubt = cmp.Or(q.doubt, "its selectors can be combined with those of other rules in too many ways")
+		q.gap = cmp.Or(q.gap, "its selectors can be combined with those of other rules in too many ways")
 	}
 	return q
 }
@@ -269,8 +269,8 @@ func (s *standIns) peerSelectors(p *policy.Peer) []*selector {
 	return nil
 }
 
-// doubt returns what stand-ins cannot tell about a statement, or "".
-func (s *standIns) doubt(st statement, related, upsetting []*rule) string {
+// gap returns what stand-ins cannot tell about a statement, or "".
+func (s *standIns) gap(st statement, related, upsetting []*rule) string {
 	peer := &st.these[0]
 	some := func(rules []*rule, has func(policy.Peer) bool) bool {
 		return slices.ContainsFunc(rules, func(r *rule) bool { return slices.ContainsFunc(r.Peers, has) })

@@ -164,7 +164,7 @@ type Result struct {
 	PortlessOpened, PortlessClosed []string
 }
 
-// CoverageGap returns the doubt that the effect of a file, an object or a rule is not known. why may be empty.
+// CoverageGap returns the gap that the effect of a file, an object or a rule is not known. why may be empty.
 func CoverageGap(name, why string) finding.Gap {
 	return finding.Gap{Kind: finding.Unread, Name: name, Detail: why}
 }

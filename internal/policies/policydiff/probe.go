@@ -122,8 +122,8 @@ func (s *standIns) account(c *comparison) (probes []*probe, undecided []finding.
 		case found && s.in.KnownOnly:
 			undecided = append(undecided,
 				CoverageGap(q.rule.String(), "it concerns only pods or nodes that are not known; leave out --known-only to see them"))
-		case !found && q.doubt != "":
-			undecided = append(undecided, CoverageGap(q.rule.String(), q.doubt))
+		case !found && q.gap != "":
+			undecided = append(undecided, CoverageGap(q.rule.String(), q.gap))
 		}
 	}
 	probes = []*probe{known, wider}
