@@ -23,6 +23,7 @@ import (
 	"github.com/varve-net/varve/internal/kit/cli/exit"
 	"github.com/varve-net/varve/internal/kit/cli/human"
 	"github.com/varve-net/varve/internal/kit/cli/output"
+	"github.com/varve-net/varve/internal/kit/cli/report"
 	"github.com/varve-net/varve/internal/x/durable"
 	"github.com/varve-net/varve/internal/x/phrase"
 	"github.com/varve-net/varve/log/eventpb"
@@ -188,6 +189,7 @@ func certificateRevoke(conn *connection.Connection, out *output.Printer) *cobra.
 	return out.WithFlag(&cobra.Command{
 		Use:               "revoke ID|NAME",
 		Short:             "Revoke a certificate at once",
+		Long:              "Revoke a certificate at once." + report.ChangeHelp,
 		Args:              cmdline.OneArg("ID or NAME"),
 		ValidArgsFunction: complete.First(conn, certificateNames),
 		RunE: conn.WithClient(func(c *api.Client, cmd *cobra.Command, args []string) error {
@@ -199,7 +201,7 @@ func certificateRevoke(conn *connection.Connection, out *output.Printer) *cobra.
 				return ambiguousName(args[0], found)
 			}
 			id := found[0].Id
-			return calls.AndPrint(out, cmd, c.Certificates.Revoke,
+			return report.Change(out, cmd, c.Certificates.Revoke,
 				&varvev1.RevokeCertificateRequest{Id: id}, func(r *varvev1.RevokeCertificateResponse) {
 					printRevoked(out, "certificate", id, r.Revision)
 				})

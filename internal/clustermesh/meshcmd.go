@@ -3,6 +3,7 @@ package clustermesh
 import (
 	"fmt"
 	"net"
+	"slices"
 	"strings"
 	"time"
 
@@ -13,13 +14,14 @@ import (
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/cluster/mesh"
 	"github.com/varve-net/varve/cluster/trust"
-	"github.com/varve-net/varve/internal/kit/cli/calls"
 	"github.com/varve-net/varve/internal/kit/cli/cmdline"
 	"github.com/varve-net/varve/internal/kit/cli/connection"
 	"github.com/varve-net/varve/internal/kit/cli/exit"
 	"github.com/varve-net/varve/internal/kit/cli/fileargs"
 	"github.com/varve-net/varve/internal/kit/cli/human"
 	"github.com/varve-net/varve/internal/kit/cli/output"
+	"github.com/varve-net/varve/internal/kit/cli/report"
+	"github.com/varve-net/varve/verdict/finding"
 )
 
 // This file has the commands of `varve clustermesh`, which connect clusters.
@@ -82,7 +84,7 @@ func clustermeshConnect(conn *connection.Connection, out *output.Printer) *cobra
 		Long: `
 Connect this cluster to one that has invited it. You can also connect without a token: run
 "varve clustermesh describe" in each cluster, and give its output to this command in the
-other one (-f).`,
+other one (-f).` + report.ChangeHelp,
 		Example: "  varve clustermesh connect 192.0.2.1 --token TOKEN --as west\n  varve clustermesh connect -f west.json",
 		Args:    cobra.MaximumNArgs(1),
 		RunE: conn.WithClient(func(c *api.Client, cmd *cobra.Command, args []string) error {
@@ -101,7 +103,7 @@ other one (-f).`,
 			} else {
 				req.Address = args[0]
 			}
-			return calls.AndPrint(out, cmd, c.Mesh.Connect, &req, func(r *varvev1.ConnectClusterResponse) {
+			return report.Change(out, cmd, c.Mesh.Connect, &req, func(r *varvev1.ConnectClusterResponse) {
 				how := "there, this cluster is called " + r.Called
 				if r.Called == "" {
 					how = "now connect this cluster there, too"
@@ -147,11 +149,11 @@ func clustermeshDisconnect(conn *connection.Connection, out *output.Printer) *co
 		Short: "Disconnect another cluster",
 		Long: `
 Disconnect another cluster, and forget its nodes, endpoints and services. Run the same
-command there as well: this cluster no longer answers it.`,
+command there as well: this cluster no longer answers it.` + report.ChangeHelp,
 		Example: "  varve clustermesh disconnect west",
 		Args:    cobra.ExactArgs(1),
 		RunE: conn.WithClient(func(c *api.Client, cmd *cobra.Command, args []string) error {
-			return calls.AndPrint(out, cmd, c.Mesh.Disconnect,
+			return report.Change(out, cmd, c.Mesh.Disconnect,
 				&varvev1.DisconnectClusterRequest{Name: args[0]}, func(r *varvev1.DisconnectClusterResponse) {
 					fmt.Fprintf(out.Stdout, "cluster %s disconnected at revision %d\n", args[0], r.Revision)
 				})
@@ -166,14 +168,14 @@ func clustermeshExport(conn *connection.Connection, out *output.Printer) *cobra.
 		Short: "Choose which namespaces another cluster can see",
 		Long: `
 Choose the namespaces whose endpoints and services another cluster may know. By default it
-knows all.`,
+knows all.` + report.ChangeHelp,
 		Example: "  varve clustermesh export west shop payment\n  varve clustermesh export west --all",
 		Args:    cobra.MinimumNArgs(1),
 		RunE: conn.WithClient(func(c *api.Client, cmd *cobra.Command, args []string) error {
 			if all == (len(args) > 1) {
 				return &exit.Error{Code: exit.Usage, Err: fmt.Errorf("name namespaces, or give --all")}
 			}
-			return calls.AndPrint(out, cmd, c.Mesh.Export,
+			return report.Change(out, cmd, c.Mesh.Export,
 				&varvev1.ExportToClusterRequest{Name: args[0], Namespaces: args[1:]}, func(r *varvev1.ExportToClusterResponse) {
 					what := "all namespaces"
 					if !all {
@@ -208,15 +210,17 @@ With --at or --log, STATE is what the log has: connected, or silent for a long t
 			if err := out.Print(resp.Msg, func() { showMesh(out, resp.Msg) }); err != nil {
 				return err
 			}
-			for _, x := range resp.Msg.Clusters {
-				if isUnwell(resp.Msg, x) || len(x.Problems) > 0 {
-					return exit.ErrNo
-				}
-			}
-			return nil
+			return report.Exit(meshReport(resp.Msg))
 		}),
 	}
 	return cmdline.WithAt(out, out.WithFlag(cmd), &req.At)
+}
+
+// meshReport returns what a status says. Without a leader, nobody follows the other clusters.
+func meshReport(s *varvev1.ClusterMeshStatusResponse) finding.Report {
+	hasProblem := func(x *varvev1.OtherCluster) bool { return isUnwell(s, x) || len(x.Problems) > 0 }
+	lacksLeader := s.Partial && s.At == nil
+	return finding.Report{Broken: lacksLeader || slices.ContainsFunc(s.Clusters, hasProblem)}
 }
 
 // isUnwell reports whether the state of another cluster is a problem. Of the past, the log knows only silence.

@@ -15,6 +15,7 @@ import (
 
 	"github.com/varve-net/varve/internal/kit/cli/exit"
 	"github.com/varve-net/varve/internal/kit/cli/output"
+	"github.com/varve-net/varve/verdict/finding"
 )
 
 // commandRun returns the message and the exit code of a command line. Only --kubeconfig can lead it to a cluster.
@@ -90,8 +91,8 @@ func TestExitCodeFollowsTheWorstLine(t *testing.T) {
 		code                  int
 	}{
 		{"ok n/a", output.Table, "passed", exit.Yes},
-		{"ok skipped", output.Table, "INCOMPLETE", exit.Incomplete},
-		{"ok skipped", output.JSON, `"kind": "not-tested"`, exit.Incomplete},
+		{"ok skipped", output.Table, "INCOMPLETE", finding.ExitUndecided},
+		{"ok skipped", output.JSON, `"kind": "not-tested"`, finding.ExitUndecided},
 		{"failed skipped", output.Table, "FAILED  dns", exit.No},
 		{"failed", output.JSON, `"state": "failed"`, exit.No},
 	} {

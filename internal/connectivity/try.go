@@ -10,9 +10,9 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/varve-net/varve/internal/kit/cli/exit"
 	"github.com/varve-net/varve/internal/kubernetes"
 	"github.com/varve-net/varve/internal/x/phrase"
+	"github.com/varve-net/varve/verdict/finding"
 )
 
 // outcome is what a connection did.
@@ -100,14 +100,14 @@ func (r *run) probeFrom(ctx context.Context, from *pod, request ProbeRequest) ([
 	return found, nil
 }
 
-// exec runs varve in a pod, and returns its output. The answer "no", and one with doubts, are no errors.
+// exec runs varve in a pod, and returns its output. The answer "no", and one with gaps, are no errors.
 func (r *run) exec(ctx context.Context, in kubernetes.Pod, args ...string) ([]byte, error) {
 	var stdout, stderr bytes.Buffer
 	code, err := r.Cluster.Exec(ctx, in, args, strings.NewReader(""), &stdout, &stderr)
 	if err != nil {
 		return nil, fmt.Errorf("exec in pod %s: %w", in.Name, err)
 	}
-	answered := slices.Contains([]int{exit.Yes, exit.No, exit.Incomplete}, code)
+	answered := slices.Contains([]int{finding.ExitWell, finding.ExitBroken, finding.ExitUndecided}, code)
 	if !answered || stdout.Len() == 0 {
 		return nil, fmt.Errorf("pod %s: exit code %d: %s", in.Name, code, strings.TrimSpace(stderr.String()))
 	}

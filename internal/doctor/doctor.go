@@ -17,6 +17,7 @@ import (
 
 	"github.com/varve-net/varve/bpf/datapath"
 	"github.com/varve-net/varve/internal/kit/orchestrator"
+	"github.com/varve-net/varve/verdict/finding"
 )
 
 // Config says how the agent runs, or is going to run.
@@ -84,6 +85,9 @@ type Finding struct {
 	// Commands belong to the remedy. Each is one line for a shell.
 	Commands []string `json:"commands,omitempty"`
 
+	// Unseen says that this is no problem of the machine, but something that a check could not see.
+	Unseen bool `json:"-"`
+
 	// refuses is set if the fault keeps a machine from becoming a node.
 	refuses bool
 	// unnoticed is set if a running agent has no other way to see the effect. Only such a fault makes its status fail.
@@ -98,6 +102,17 @@ type Report struct {
 	Checks   []string  `json:"checks"` // the names of the checks that ran
 	Findings []Finding `json:"findings"`
 	Start    *Start    `json:"start,omitempty"`
+}
+
+// Answer returns whether something is a fault, and what the checks could not see.
+func (r Report) Answer() finding.Report {
+	answer := finding.Report{Broken: !r.OK}
+	for _, f := range r.Findings {
+		if f.Unseen {
+			answer.Add(finding.Gap{Kind: finding.NotTested, Name: f.Check, Detail: f.Problem})
+		}
+	}
+	return answer
 }
 
 // Start says how an agent would start.
@@ -139,6 +154,7 @@ func runChecks(checks []check) Report {
 		if err != nil {
 			found = append(found, Finding{
 				Severity: Warning, Problem: "the check cannot look: " + err.Error(), Breaks: "a problem may stay hidden", Remedy: "sudo varve doctor",
+				Unseen: true,
 			})
 		}
 		r.Checks = append(r.Checks, check.name)

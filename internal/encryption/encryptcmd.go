@@ -1,7 +1,9 @@
 package encryption
 
 import (
+	"cmp"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -10,15 +12,15 @@ import (
 
 	"github.com/varve-net/varve/api"
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
-	"github.com/varve-net/varve/internal/kit/cli/calls"
 	"github.com/varve-net/varve/internal/kit/cli/cmdline"
 	"github.com/varve-net/varve/internal/kit/cli/complete"
 	"github.com/varve-net/varve/internal/kit/cli/connection"
-	"github.com/varve-net/varve/internal/kit/cli/exit"
 	"github.com/varve-net/varve/internal/kit/cli/human"
 	"github.com/varve-net/varve/internal/kit/cli/output"
 	"github.com/varve-net/varve/internal/kit/cli/render"
+	"github.com/varve-net/varve/internal/kit/cli/report"
 	"github.com/varve-net/varve/log/eventpb"
+	"github.com/varve-net/varve/verdict/finding"
 )
 
 // This file has the commands of `varve encrypt`, which show the state of IPsec.
@@ -66,12 +68,8 @@ packets are sent in clear text, or not sent because a key is missing.`,
 					fmt.Fprintf(out.Stdout, "\nExempt, and so in clear text:\n  %s\n", strings.Join(resp.Msg.Exempt, "\n  "))
 				}
 			})
-			for _, p := range resp.Msg.Peers {
-				if err == nil && p.Problem != "" {
-					return exit.ErrNo
-				}
-			}
-			return err
+			broken := slices.ContainsFunc(resp.Msg.Peers, func(p *varvev1.EncryptedPeer) bool { return p.Problem != "" })
+			return cmp.Or(err, report.Exit(finding.Report{Broken: broken}))
 		}),
 	}
 	return cmdline.WithAt(out, out.WithFlag(cmd), &req.At)
@@ -99,11 +97,11 @@ it is back. Keys from certificates also change by themselves, each day.
 
 With --now the old keys end at once. Use it if somebody else may have them. Packets
 between nodes are then lost for about a second. A node that is away, or still has the
-old key file, is cut off until it has the new keys.`,
+old key file, is cut off until it has the new keys.` + report.ChangeHelp,
 		Example: "  varve encrypt rotate\n  varve encrypt rotate --now",
 		Args:    cmdline.NoArgs,
 		RunE: conn.WithClient(func(_ *api.Client, cmd *cobra.Command, _ []string) error {
-			return calls.AppendEvents(conn, out, cmd, &varvev1.AppendRequest{
+			return report.AppendChange(conn, out, cmd, &varvev1.AppendRequest{
 				Events: []*eventpb.Event{{Payload: &eventpb.Event_KeysRotated{KeysRotated: &eventpb.KeysRotated{Now: now}}}},
 			})
 		}),

@@ -21,6 +21,7 @@ import (
 	"github.com/varve-net/varve/internal/kit/cli/human"
 	"github.com/varve-net/varve/internal/kit/cli/namespaced"
 	"github.com/varve-net/varve/internal/kit/cli/output"
+	"github.com/varve-net/varve/internal/kit/cli/report"
 	"github.com/varve-net/varve/internal/x/phrase"
 )
 
@@ -143,7 +144,7 @@ func endpointLabel(conn *connection.Connection, out *output.Printer) *cobra.Comm
 		Long: `
 Set labels (KEY=VALUE) and remove them (KEY-). The command returns when the
 identity that follows from them is in force. It works at the endpoint's node,
-and at each node that may vote.`,
+and at each node that may vote.` + report.ChangeHelp,
 		Example: `
   varve endpoint label web tier=front
   varve endpoint label web -n shop app=web old-`,
@@ -158,7 +159,7 @@ and at each node that may vote.`,
 			if err != nil {
 				return err
 			}
-			return calls.AndPrint(out, cmd, c.Endpoints.SetLabels, &varvev1.SetEndpointLabelsRequest{
+			return report.Change(out, cmd, c.Endpoints.SetLabels, &varvev1.SetEndpointLabelsRequest{
 				Namespace: ref.Namespace, Name: ref.Name, Set: set, Remove: remove,
 			}, func(resp *varvev1.SetEndpointLabelsResponse) {
 				printEndpointResult(out, "labelled "+human.OrDash(human.Labels(resp.Endpoint.GetLabels())), resp.Endpoint)

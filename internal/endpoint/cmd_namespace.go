@@ -13,6 +13,7 @@ import (
 	"github.com/varve-net/varve/internal/kit/cli/connection"
 	"github.com/varve-net/varve/internal/kit/cli/human"
 	"github.com/varve-net/varve/internal/kit/cli/output"
+	"github.com/varve-net/varve/internal/kit/cli/report"
 )
 
 // NamespaceCommand returns `varve namespace`.
@@ -34,7 +35,7 @@ func namespaceApply(conn *connection.Connection, out *output.Printer) *cobra.Com
 		Short: "Set the labels of a namespace",
 		Long: `
 Replace the labels of a namespace: labels that are not given are removed. The
-identities of its endpoints change with them.`,
+identities of its endpoints change with them.` + report.ChangeHelp,
 		Example:           "  varve namespace apply shop --labels team=sales,env=prod",
 		Args:              cmdline.OneArg("NAME"),
 		ValidArgsFunction: complete.First(conn, complete.Namespaces),
@@ -48,7 +49,7 @@ identities of its endpoints change with them.`,
 			if cmd.Flags().Changed("expected-revision") {
 				req.ExpectedRevision = &expected
 			}
-			return calls.AndPrint(out, cmd, c.Namespaces.Apply, &req, func(r *varvev1.ApplyNamespaceResponse) {
+			return report.Change(out, cmd, c.Namespaces.Apply, &req, func(r *varvev1.ApplyNamespaceResponse) {
 				ns := r.Namespace
 				fmt.Fprintf(out.Stdout, "namespace %s %s at revision %d\n", ns.GetName(), out.Colors.Good.Sprint("applied"), ns.GetRevision())
 			})

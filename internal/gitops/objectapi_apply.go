@@ -140,10 +140,10 @@ func (s *ObjectService) Apply(
 	}
 	if c.Wait {
 		resp.Nodes, resp.Behind = s.OtherNodes.AwaitInForce(ctx, revision)
-		resp.Doubts = finding.Encode(coverage.Behind(resp.Behind)...)
 	} else {
 		resp.Behind = s.OtherNodes.Behind(ctx, revision)
 	}
+	resp.Doubts = finding.Encode(coverage.Behind(resp.Behind)...)
 	return connect.NewResponse(resp), nil
 }
 

@@ -2,6 +2,7 @@ package gitops
 
 import (
 	"bufio"
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -45,9 +46,8 @@ The objects join a set, which is named after the folder and its git repository. 
 deletes those of the set that the files no longer have, unless another set has them too.
 With standard input or several paths, --prune needs --set.
 
-The command returns once the kernel of this node enforces the change, and names the nodes
-that have not confirmed it three seconds later. With --wait, the exit code is 4 if a node
-does not confirm it.`,
+The command returns once all nodes enforce the change. The other nodes get three seconds,
+or with --wait 30 seconds if they can be reached.` + report.ChangeHelp,
 		Example: `
   varve apply cluster/
   varve apply --prune --wait cluster/
@@ -78,7 +78,15 @@ does not confirm it.`,
 				return err
 			}
 			r := finding.DecodeReport(nil, resp.Msg.Doubts)
-			return report.Print(out, resp.Msg, r, func() { printApplied(out, req, resp.Msg, o.dryRun) })
+			if len(resp.Msg.Behind) > 0 {
+				r = report.OfChange(resp.Msg.Behind)
+				resp.Msg.Doubts = finding.Encode(r.Gaps...)
+			}
+			err = out.Print(resp.Msg, func() {
+				printApplied(out, req, resp.Msg, o.dryRun)
+				report.Write(out, out.Stderr, r)
+			})
+			return cmp.Or(err, report.Exit(r))
 		}),
 	}
 	files.AddTo(cmd)
@@ -112,12 +120,6 @@ func printApplied(out *output.Printer, req *varvev1.ApplyObjectsRequest, resp *v
 		fmt.Fprintf(w, "in force on %s\n", human.Plural(int(resp.Nodes), "node"))
 	}
 	_ = w.Flush() // like the prints of other commands
-	if req.Wait { // the doubts name the nodes that are behind
-		return
-	}
-	for _, b := range resp.Behind {
-		out.Warn(fmt.Sprintf("node %s: may not enforce it yet: %s", b.Node, b.Reason))
-	}
 }
 
 // recordedCommit says what the log has got.

@@ -14,6 +14,7 @@ import (
 	"github.com/varve-net/varve/internal/kit/cli/exit"
 	"github.com/varve-net/varve/internal/kit/cli/human"
 	"github.com/varve-net/varve/internal/kit/cli/output"
+	"github.com/varve-net/varve/internal/kit/cli/report"
 	"github.com/varve-net/varve/log/eventpb"
 )
 
@@ -61,7 +62,7 @@ from the old one.`,
 			if now := resp.Msg.ServicePools; len(now) == 2 {
 				want.ServiceIpv4Cidr, want.ServiceIpv6Cidr = now[0], now[1]
 			}
-			return calls.AppendEvents(conn, out, cmd, &varvev1.AppendRequest{
+			return report.Append(conn, out, cmd, &varvev1.AppendRequest{
 				Events: []*eventpb.Event{{Payload: &eventpb.Event_ClusterConfigured{ClusterConfigured: want}}},
 			})
 		}),

@@ -55,7 +55,8 @@ changes nothing, and needs no agent.
 With --recorder, it also asks "varve recorder" where the verdicts in Cilium's flows
 differ from those that varve would give.
 
-The exit code is 1 if varve lacks something, or if something is invalid or unknown.
+The exit code is 1 if varve lacks something, or if something is invalid. Otherwise it is 4
+if something could not be checked.
 With -o values, standard output has only the values, and the report goes to standard error.`,
 		Example: `
   varve migrate check --values cilium.yaml manifests/
@@ -94,7 +95,7 @@ With -o values, standard output has only the values, and the report goes to stan
 				}
 				answer.Gaps = append(answer.Gaps, gaps...)
 			}
-			answer.Broken = !r.OK // what is not checked needs a decision too
+			answer.Broken = slices.ContainsFunc(r.Lines, func(l Line) bool { return l.Verdict == Lacks || l.Verdict == Invalid })
 			return cmp.Or(printMigration(out, r, answer), report.Exit(answer))
 		},
 	}

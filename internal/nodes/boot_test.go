@@ -9,11 +9,11 @@ import (
 
 var everything = flag.Bool("everything", false, "combine each case with all of the rare findings, not with one in turn")
 
-// finding has the values that a piece of evidence may have, besides its zero value.
-type finding []func(*BootEvidence)
+// evidence has the values that a piece of evidence may have, besides its zero value.
+type evidence []func(*BootEvidence)
 
 var (
-	settings = []finding{
+	settings = []evidence{
 		{
 			func(e *BootEvidence) { e.Token = true },
 			func(e *BootEvidence) { e.Token, e.OwnCA = true, true },
@@ -25,11 +25,11 @@ var (
 		{func(e *BootEvidence) { e.Registry = true }},
 		{func(e *BootEvidence) { e.Gone = true }},
 	}
-	ofNewMachine = []finding{
+	ofNewMachine = []evidence{
 		{func(e *BootEvidence) { e.Older = "older" }},
 		{func(e *BootEvidence) { e.Nested = "nested" }, func(e *BootEvidence) { e.Misplaced = "misplaced" }},
 	}
-	ofNode = []finding{
+	ofNode = []evidence{
 		{func(e *BootEvidence) { e.Confirmed = true }},
 		{func(e *BootEvidence) { e.NoState = true }},
 		{func(e *BootEvidence) { e.Joined = true }},
@@ -54,7 +54,7 @@ var (
 			func(e *BootEvidence) { e.Ahead = BootAhead{Node: "n2", Revision: 9, MayVote: true, Failed: "damaged"} },
 		},
 	}
-	rare = []finding{
+	rare = []evidence{
 		{func(e *BootEvidence) { e.Voter = false }},
 		{func(e *BootEvidence) { e.Unwritable = "read-only" }},
 		{func(e *BootEvidence) { e.Changed = true }, func(e *BootEvidence) { e.Removed = true }},
@@ -69,7 +69,7 @@ var (
 )
 
 // combine calls visit with each combination of findings.
-func combine(e *BootEvidence, findings []finding, visit func(*BootEvidence)) {
+func combine(e *BootEvidence, findings []evidence, visit func(*BootEvidence)) {
 	if len(findings) == 0 {
 		visit(e)
 		return

@@ -39,7 +39,14 @@ func (s *ClusterService) Compare(ctx context.Context, _ *connect.Request[varvev1
 		g.Go(func() error {
 			ctx, cancel := context.WithTimeout(ctx, compareTimeout)
 			defer cancel()
-			if err := s.compare(ctx, n, c); err != nil {
+			err := s.compare(ctx, n, c)
+			switch {
+			case err == nil:
+			case c.Problem != "":
+				c.DiffersSince = 0
+				c.Problem += fmt.Sprintf("; it is not known since when: %v", err)
+			default:
+				c.Chain = nil // a problem beside a chain value is a difference
 				c.Problem = fmt.Sprintf("cannot be compared: %v", err)
 			}
 			return nil

@@ -12,10 +12,11 @@ import (
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/internal/kit/cli/cmdline"
 	"github.com/varve-net/varve/internal/kit/cli/connection"
-	"github.com/varve-net/varve/internal/kit/cli/exit"
 	"github.com/varve-net/varve/internal/kit/cli/human"
 	"github.com/varve-net/varve/internal/kit/cli/output"
 	"github.com/varve-net/varve/internal/kit/cli/render"
+	"github.com/varve-net/varve/internal/kit/cli/report"
+	"github.com/varve-net/varve/verdict/finding"
 )
 
 // The code in clustercmd*.go has the commands for the members of a cluster: cluster and node.
@@ -52,10 +53,7 @@ led, and who was healthy.`,
 			}); err != nil {
 				return err
 			}
-			if len(s.Problems) > 0 {
-				return exit.ErrNo
-			}
-			return nil
+			return report.Exit(finding.Report{Broken: len(s.Problems) > 0})
 		}),
 	}
 	return cmdline.WithAt(out, out.WithFlag(cmd), &req.At)

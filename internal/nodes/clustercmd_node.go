@@ -14,6 +14,7 @@ import (
 	"github.com/varve-net/varve/internal/kit/cli/connection"
 	"github.com/varve-net/varve/internal/kit/cli/output"
 	"github.com/varve-net/varve/internal/kit/cli/render"
+	"github.com/varve-net/varve/internal/kit/cli/report"
 )
 
 // NodeCommand returns `varve node`.
@@ -69,7 +70,7 @@ func nodeAddRange(conn *connection.Connection, out *output.Printer) *cobra.Comma
 Give a node one more CIDR for its endpoints, while it runs. Without RANGE it
 gets a free one from the cluster's pool. Nodes with CIDRs from the pool do this by
 themselves when all their addresses are in use. The node keeps the CIDR until it is
-removed.`,
+removed.` + report.ChangeHelp,
 		Example:           "  varve node add-range rack2-7\n  varve node add-range rack2-7 10.9.0.0/24",
 		Args:              cobra.MatchAll(cmdline.AtLeast(1, "the NAME of a node"), cobra.MaximumNArgs(2)),
 		ValidArgsFunction: complete.First(conn, complete.Nodes),
@@ -78,7 +79,7 @@ removed.`,
 			if len(args) == 2 {
 				req.EndpointCidr = args[1]
 			}
-			return calls.AndPrint(out, cmd, c.Cluster.AddNodeRange, &req, func(r *varvev1.AddNodeRangeResponse) {
+			return report.Change(out, cmd, c.Cluster.AddNodeRange, &req, func(r *varvev1.AddNodeRangeResponse) {
 				fmt.Fprintf(out.Stdout, "node %s has %s for its endpoints since revision %d\n", args[0], strings.Join(r.EndpointCidrs, " "), r.Revision)
 			})
 		}),

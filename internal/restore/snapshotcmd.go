@@ -26,8 +26,10 @@ import (
 	"github.com/varve-net/varve/internal/kit/cli/human"
 	"github.com/varve-net/varve/internal/kit/cli/output"
 	"github.com/varve-net/varve/internal/kit/cli/render"
+	"github.com/varve-net/varve/internal/kit/cli/report"
 	"github.com/varve-net/varve/internal/kit/cli/witnessflag"
 	"github.com/varve-net/varve/internal/kit/past"
+	"github.com/varve-net/varve/internal/kit/unconfirmed"
 	"github.com/varve-net/varve/internal/restore/restoreplan"
 	"github.com/varve-net/varve/internal/x/input"
 	"github.com/varve-net/varve/internal/x/owned"
@@ -176,7 +178,7 @@ varve also checks that nobody has changed the file. It compares the file with wh
 log had at that revision. If the log no longer has it, a node whose key is in the log
 must have signed the file. A new node has no log: give a head that you kept of the old
 one (--witness), signed with the same key as the file. Without any of these, you must
-give --unverified.`,
+give --unverified.` + report.ChangeHelp,
 		Example: `
   varve snapshot restore today.varve --dry-run
   varve snapshot restore today.varve
@@ -314,6 +316,7 @@ func restoreRunning(
 		return err
 	}
 	stream := c.Snapshots.Restore(cmd.Context())
+	unconfirmed.AskIf(!options.DryRun, stream.RequestHeader())
 	buf := make([]byte, restoreChunk)
 	for first := true; ; first = false {
 		n, readErr := f.Read(buf)
@@ -338,7 +341,7 @@ func restoreRunning(
 	if err != nil {
 		return fmt.Errorf("%s: %w", file, err)
 	}
-	return printRestore(out, resp.Msg, options.Scope, options.DryRun)
+	return printRestore(out, resp, options.Scope, options.DryRun)
 }
 
 func restoreAt(conn *connection.Connection, out *output.Printer, cmd *cobra.Command, req *varvev1.RestoreAtRequest) error {
@@ -346,15 +349,18 @@ func restoreAt(conn *connection.Connection, out *output.Printer, cmd *cobra.Comm
 	if err != nil {
 		return err
 	}
-	resp, err := c.Snapshots.RestoreAt(cmd.Context(), connect.NewRequest(req))
+	resp, err := c.Snapshots.RestoreAt(cmd.Context(), unconfirmed.RequestIf(!req.DryRun, req))
 	if err != nil {
 		return err
 	}
-	return printRestore(out, resp.Msg, req.Scope, req.DryRun)
+	return printRestore(out, resp, req.Scope, req.DryRun)
 }
 
-func printRestore(out *output.Printer, r *varvev1.RestoreSnapshotResponse, scope *varvev1.RestoreScope, dryRun bool) error {
-	return out.Print(r, func() {
+func printRestore(
+	out *output.Printer, resp *connect.Response[varvev1.RestoreSnapshotResponse], scope *varvev1.RestoreScope, dryRun bool,
+) error {
+	r := resp.Msg
+	return report.PrintBeside(out, r, report.OfChange(unconfirmed.Nodes(resp.Trailer())), func() {
 		what, same := "restored", "policies and namespaces are the same as in the snapshot"
 		if dryRun {
 			what = "would be restored"

@@ -5,7 +5,6 @@ import (
 	"strconv"
 	"strings"
 
-	"connectrpc.com/connect"
 	"github.com/spf13/cobra"
 
 	"github.com/varve-net/varve/api"
@@ -15,6 +14,8 @@ import (
 	"github.com/varve-net/varve/internal/kit/cli/exit"
 	"github.com/varve-net/varve/internal/kit/cli/human"
 	"github.com/varve-net/varve/internal/kit/cli/output"
+	"github.com/varve-net/varve/internal/kit/cli/report"
+	"github.com/varve-net/varve/internal/kit/unconfirmed"
 )
 
 // RevertCommand returns `varve log revert`.
@@ -34,7 +35,7 @@ refuses only if a later event has changed one of these fields.
 
 Facts of nodes and credentials cannot be reverted. Kubernetes would overwrite its own
 objects, so for these varve prints the manifests to apply there, and the commands for
-the rest.`,
+the rest.` + report.ChangeHelp,
 		Example: `
   varve log revert 4711 --dry-run
   varve log revert 4711
@@ -49,7 +50,7 @@ the rest.`,
 				}
 				req.Revisions = append(req.Revisions, revision)
 			}
-			resp, err := c.Snapshots.Revert(cmd.Context(), connect.NewRequest(&req))
+			resp, err := c.Snapshots.Revert(cmd.Context(), unconfirmed.RequestIf(!req.DryRun, &req))
 			if err != nil {
 				return err
 			}
@@ -67,7 +68,8 @@ the rest.`,
 			default:
 				what += " reverted"
 			}
-			return out.Print(resp.Msg, func() { printRestored(out, resp.Msg, what, "the events changed no object") })
+			r := report.OfChange(unconfirmed.Nodes(resp.Trailer()))
+			return report.PrintBeside(out, resp.Msg, r, func() { printRestored(out, resp.Msg, what, "the events changed no object") })
 		}),
 		ValidArgsFunction: cobra.NoFileCompletions,
 	}

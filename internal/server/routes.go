@@ -42,9 +42,10 @@ func routes(streams context.Context, a *feature.API) http.Handler {
 }
 
 func handlerOptions(streams context.Context, a *feature.API) connect.HandlerOption {
+	confirmer := middleware.Confirmer{Node: a.Node, Log: a.Log, OtherNodes: a.OtherNodes, InForce: a.Writer.Enforced}
 	interceptors := []connect.Interceptor{middleware.Stopping{Streams: streams}}
 	interceptors = append(interceptors, a.Interceptors...)
-	interceptors = append(interceptors, a.Guard.Interceptor(), middleware.NewBudget(a.Archive))
+	interceptors = append(interceptors, a.Guard.Interceptor(), confirmer, middleware.NewBudget(a.Archive))
 	return connect.WithHandlerOptions(
 		connect.WithReadMaxBytes(4*middleware.MaxRequestBytes), // after decompression; LimitMessages has the other limits
 		connect.WithConditionalHandlerOptions(func(spec connect.Spec) []connect.HandlerOption {

@@ -1,9 +1,9 @@
 package service
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"net/netip"
 	"path"
@@ -24,9 +24,12 @@ import (
 	"github.com/varve-net/varve/internal/kit/cli/human"
 	"github.com/varve-net/varve/internal/kit/cli/namespaced"
 	"github.com/varve-net/varve/internal/kit/cli/output"
+	"github.com/varve-net/varve/internal/kit/cli/report"
+	"github.com/varve-net/varve/internal/kit/unconfirmed"
 	"github.com/varve-net/varve/internal/service/servicespec"
 	"github.com/varve-net/varve/internal/x/input"
 	"github.com/varve-net/varve/log/eventpb"
+	"github.com/varve-net/varve/verdict/finding"
 )
 
 // The code in cmd*.go has the commands of `varve service`.
@@ -59,9 +62,9 @@ func serviceApply(conn *connection.Connection, out *output.Printer, reader filea
 Apply the Services and EndpointSlices in manifests: files, directories, or - for
 standard input. A Service or EndpointSlice replaces an earlier one of the same name. A
 Service without clusterIP gets an address from the cluster's pool, and keeps it. The
-command returns when the service is in force in this node's kernel.
+command returns when the service is in force on all nodes.
 
-It also applies Cilium's CRDs for LB-IPAM pools, L2 announcements and BGP.`,
+It also applies Cilium's CRDs for LB-IPAM pools, L2 announcements and BGP.` + report.ChangeHelp,
 		Example: `
   varve service apply -f web.yaml
   kubectl get service,endpointslice -o yaml | varve service apply -`,
@@ -75,8 +78,10 @@ It also applies Cilium's CRDs for LB-IPAM pools, L2 announcements and BGP.`,
 			}
 			var all varvev1.ApplyServicesResponse
 			seen := fileargs.Sources{}
-			for _, m := range manifests {
-				resp, err := c.Services.Apply(cmd.Context(), connect.NewRequest(&varvev1.ApplyServicesRequest{
+			var behind []*varvev1.NodeBehind
+			for i, m := range manifests {
+				isLast := i == len(manifests)-1 // when it is in force, the others are, too
+				resp, err := c.Services.Apply(cmd.Context(), unconfirmed.RequestIf(isLast && !dryRun, &varvev1.ApplyServicesRequest{
 					Manifest: string(m.Text), Source: m.Name, RequestId: requestID, DryRun: dryRun,
 				}))
 				if err != nil {
@@ -87,13 +92,14 @@ It also applies Cilium's CRDs for LB-IPAM pools, L2 announcements and BGP.`,
 						resp.Msg.Warnings = append(resp.Msg.Warnings, exit.FindingLine(w.Source, 0, w.Path, w.Problem, w.Remedy))
 					}
 				}
+				behind = unconfirmed.Nodes(resp.Trailer())
 				all.Applied = append(all.Applied, resp.Msg.Applied...)
 				all.Warnings = append(all.Warnings, resp.Msg.Warnings...)
 				if out.Format == output.Table {
 					printServicesApplied(out, resp.Msg, dryRun)
 				}
 			}
-			return out.Print(&all, func() {})
+			return report.PrintBeside(out, &all, report.OfChange(behind), func() {})
 		}),
 	}
 	flags := cmd.Flags()
@@ -293,6 +299,7 @@ func serviceDelete(conn *connection.Connection, out *output.Printer) *cobra.Comm
 	cmd := &cobra.Command{
 		Use:               "delete [NAMESPACE/]NAME...",
 		Short:             "Delete services with their lists of backends",
+		Long:              "Delete services with their lists of backends." + report.ChangeHelp,
 		Example:           "  varve service delete web",
 		Args:              cobra.MinimumNArgs(1),
 		ValidArgsFunction: complete.Each(conn, serviceNames),
@@ -301,7 +308,8 @@ func serviceDelete(conn *connection.Connection, out *output.Printer) *cobra.Comm
 				return exit.Usagef("--expected-revision and --request-id: need a single service, not %d", len(args))
 			}
 			deleted := out.NewDeletions()
-			return errors.Join(cmdline.EachOf(args, func(arg string) error {
+			var behind []*varvev1.NodeBehind
+			failed := cmdline.EachOf(args, func(arg string) error {
 				ref, err := serviceArg(cmd, arg)
 				if err != nil {
 					return err
@@ -310,13 +318,16 @@ func serviceDelete(conn *connection.Connection, out *output.Printer) *cobra.Comm
 				if cmd.Flags().Changed("expected-revision") {
 					req.ExpectedRevision = &expected
 				}
-				resp, err := c.Services.Delete(cmd.Context(), connect.NewRequest(req))
+				mayBeLast := ignore || arg == args[len(args)-1]
+				resp, err := c.Services.Delete(cmd.Context(), unconfirmed.RequestIf(mayBeLast && behind == nil, req))
 				if err != nil {
 					return cmdline.IgnoreNotFound(ignore, err)
 				}
+				behind = append(behind, unconfirmed.Nodes(resp.Trailer())...)
 				deleted.Add("service", ref.Namespace+"/"+ref.Name, resp.Msg.Revision)
 				return nil
-			}), deleted.End())
+			})
+			return report.EndDeletions(out, deleted, behind, failed)
 		}),
 	}
 	cmdline.AddWriteFlags(cmd.Flags(), &requestID, &expected)
@@ -332,7 +343,7 @@ func serviceExport(conn *connection.Connection, out *output.Printer) *cobra.Comm
 		Long: `
 Export a service to all connected clusters as NAME.NAMESPACE.svc.clusterset.local. That
 name has the backends of every cluster that exports a service with this name and
-namespace. In Kubernetes, create a ServiceExport instead.`,
+namespace. In Kubernetes, create a ServiceExport instead.` + report.ChangeHelp,
 		Example:           "  varve service export web\n  varve service export web --withdraw",
 		Args:              cmdline.OneArg("NAME"),
 		ValidArgsFunction: complete.First(conn, serviceNames),
@@ -341,7 +352,7 @@ namespace. In Kubernetes, create a ServiceExport instead.`,
 			if err != nil {
 				return err
 			}
-			return calls.AndPrint(out, cmd, c.Services.Export, &req, func(r *varvev1.ExportServiceResponse) {
+			return report.Change(out, cmd, c.Services.Export, &req, func(r *varvev1.ExportServiceResponse) {
 				what := "exported as " + r.DnsName
 				if req.Withdraw {
 					what = "not exported any more"
@@ -386,10 +397,7 @@ the clusters define a service differently; the exit code is then 1.`,
 					}
 				}
 			}
-			if err == nil && wrong {
-				return exit.ErrNo
-			}
-			return err
+			return cmp.Or(err, report.Exit(finding.Report{Broken: wrong}))
 		}),
 	}
 	return cmdline.WithAt(out, out.WithFlag(cmd), &req.At)

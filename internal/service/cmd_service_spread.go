@@ -7,10 +7,10 @@ import (
 
 	"github.com/varve-net/varve/api"
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
-	"github.com/varve-net/varve/internal/kit/cli/calls"
 	"github.com/varve-net/varve/internal/kit/cli/cmdline"
 	"github.com/varve-net/varve/internal/kit/cli/connection"
 	"github.com/varve-net/varve/internal/kit/cli/output"
+	"github.com/varve-net/varve/internal/kit/cli/report"
 )
 
 func serviceSpread(conn *connection.Connection, out *output.Printer) *cobra.Command {
@@ -21,11 +21,11 @@ func serviceSpread(conn *connection.Connection, out *output.Printer) *cobra.Comm
 		Long: `
 Move VIPs that are announced with ARP and NDP, until the nodes that can serve them
 own about equally many. A VIP never moves for balance by itself, so use this after
-nodes have joined or come back. Open TCP connections continue through the previous owner.`,
+nodes have joined or come back. Open TCP connections continue through the previous owner.` + report.ChangeHelp,
 		Example: "  varve service spread --dry-run\n  varve service spread",
 		Args:    cmdline.NoArgs,
 		RunE: conn.WithClient(func(c *api.Client, cmd *cobra.Command, _ []string) error {
-			return calls.AndPrint(out, cmd, c.Cluster.SpreadAddresses, req, func(r *varvev1.SpreadAddressesResponse) {
+			return report.Change(out, cmd, c.Cluster.SpreadAddresses, req, func(r *varvev1.SpreadAddressesResponse) {
 				g := output.NewGrid("ADDRESS", "FROM", "TO")
 				for _, m := range r.Moves {
 					g.Add(m.Address, m.From, m.To)

@@ -3,7 +3,6 @@ package service
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -22,6 +21,8 @@ import (
 	"github.com/varve-net/varve/internal/kit/cli/exit"
 	"github.com/varve-net/varve/internal/kit/cli/human"
 	"github.com/varve-net/varve/internal/kit/cli/output"
+	"github.com/varve-net/varve/internal/kit/cli/report"
+	"github.com/varve-net/varve/internal/kit/unconfirmed"
 	"github.com/varve-net/varve/internal/x/phrase"
 	"github.com/varve-net/varve/log/eventpb"
 )
@@ -81,7 +82,7 @@ func edgeDelete(conn *connection.Connection, out *output.Printer) *cobra.Command
 		Short: "Delete LB-IPAM pools, L2 announcement policies or BGP objects",
 		Long: `
 Delete objects by the names that "varve service edge list" shows. Services lose the
-VIPs of a deleted pool.`,
+VIPs of a deleted pool.` + report.ChangeHelp,
 		Example: "  varve service edge delete pool/lan l2/all",
 		Args:    cobra.MinimumNArgs(1),
 		RunE: conn.WithClient(func(c *api.Client, cmd *cobra.Command, args []string) error {
@@ -89,7 +90,8 @@ VIPs of a deleted pool.`,
 				return exit.Usagef("--expected-revision and --request-id: need a single object, not %d", len(args))
 			}
 			deleted := out.NewDeletions()
-			return errors.Join(cmdline.EachOf(args, func(arg string) error {
+			var behind []*varvev1.NodeBehind
+			failed := cmdline.EachOf(args, func(arg string) error {
 				kindName, name, _ := strings.Cut(arg, "/")
 				kind, ok := vip.FindKind(kindName)
 				if !ok || name == "" {
@@ -100,13 +102,16 @@ VIPs of a deleted pool.`,
 				if cmd.Flags().Changed("expected-revision") {
 					req.ExpectedRevision = &expected
 				}
-				resp, err := c.Services.DeleteEdge(cmd.Context(), connect.NewRequest(req))
+				mayBeLast := ignore || arg == args[len(args)-1]
+				resp, err := c.Services.DeleteEdge(cmd.Context(), unconfirmed.RequestIf(mayBeLast && behind == nil, req))
 				if err != nil {
 					return cmdline.IgnoreNotFound(ignore, err)
 				}
+				behind = append(behind, unconfirmed.Nodes(resp.Trailer())...)
 				deleted.Add(kindName, name, resp.Msg.Revision)
 				return nil
-			}), deleted.End())
+			})
+			return report.EndDeletions(out, deleted, behind, failed)
 		}),
 	}
 	cmdline.AddWriteFlags(cmd.Flags(), &requestID, &expected)

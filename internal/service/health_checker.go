@@ -233,18 +233,18 @@ type serviceAddress struct {
 	addr    netip.Addr
 }
 
-// finding combines the results of all targets at a serviceAddress.
-type finding struct {
+// probeResult combines the results of all targets at a serviceAddress.
+type probeResult struct {
 	failed, inPlace bool // for any of them
 	lists           []fsm.BackendsRef
 }
 
-func (c *HealthChecker) findings() map[serviceAddress]finding {
-	all := make(map[serviceAddress]finding, len(c.healthy))
+func (c *HealthChecker) findings() map[serviceAddress]probeResult {
+	all := make(map[serviceAddress]probeResult, len(c.healthy))
 	for t, answers := range c.healthy {
 		at := serviceAddress{t.Service, t.Addr.Addr()}
 		f := all[at]
-		all[at] = finding{f.failed || !answers, f.inPlace || t.inPlace, append(f.lists, c.lists[t]...)}
+		all[at] = probeResult{f.failed || !answers, f.inPlace || t.inPlace, append(f.lists, c.lists[t]...)}
 	}
 	return all
 }

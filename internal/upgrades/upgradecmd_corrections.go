@@ -16,6 +16,7 @@ import (
 	"github.com/varve-net/varve/internal/kit/cli/exit"
 	"github.com/varve-net/varve/internal/kit/cli/human"
 	"github.com/varve-net/varve/internal/kit/cli/output"
+	"github.com/varve-net/varve/internal/kit/cli/report"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/verdict/finding"
 )
@@ -71,7 +72,7 @@ It cannot be disabled again.
 
 Before that, "varve cluster corrections" lists these connections, and "varve audit replay
 --correction CORRECTION" lists the recorded flows among them. If you change the policies so
-that none is left, the cluster enables the correction by itself.`,
+that none is left, the cluster enables the correction by itself.` + report.ChangeHelp,
 		Example:   "  varve cluster corrections enable l7-without-isolation",
 		ValidArgs: names,
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -79,7 +80,7 @@ that none is left, the cluster enables the correction by itself.`,
 				return exit.Usagef("give the name %s; the cluster enables all other corrections by itself", strings.Join(names, " or "))
 			}
 			enabled := &eventpb.CorrectionsEnabled{Corrections: fsm.NameCorrections(ImpactOfCorrections()[slices.Index(names, args[0])])}
-			return calls.AppendEvents(conn, out, cmd, &varvev1.AppendRequest{
+			return report.AppendChange(conn, out, cmd, &varvev1.AppendRequest{
 				Events: []*eventpb.Event{{Payload: &eventpb.Event_CorrectionsEnabled{CorrectionsEnabled: enabled}}},
 			})
 		},

@@ -10,13 +10,14 @@ import (
 	v1c "github.com/varve-net/varve/api/varve/v1/varvev1connect"
 	"github.com/varve-net/varve/internal/kit/cli/exit"
 	"github.com/varve-net/varve/log/eventpb"
+	"github.com/varve-net/varve/verdict/finding"
 )
 
 func TestStatusOfATeamClaimsNoHealth(t *testing.T) {
 	t.Parallel()
 	f := startFakeAgent(t)
 	f.on(v1c.AgentServiceStatusProcedure, &varvev1.StatusResponse{Limit: &varvev1.ReaderLimit{Namespaces: []string{"a", "b"}}})
-	says(t, exit.Incomplete, "a, b", "", "status", "--socket", f.socket)
+	says(t, finding.ExitUndecided, "a, b", "", "status", "--socket", f.socket)
 }
 
 func TestNamespacesNeverMakeAWiderCertificate(t *testing.T) {

@@ -16,8 +16,10 @@ import (
 	"github.com/varve-net/varve/internal/kit/cli/human"
 	"github.com/varve-net/varve/internal/kit/cli/output"
 	"github.com/varve-net/varve/internal/kit/cli/render"
+	"github.com/varve-net/varve/internal/kit/cli/report"
 	"github.com/varve-net/varve/internal/restore"
 	"github.com/varve-net/varve/internal/x/phrase"
+	"github.com/varve-net/varve/verdict/finding"
 )
 
 // diffLimit is how many rows of each kind a table shows if --limit is not given.
@@ -73,10 +75,7 @@ ids, is shown only if --kind names it. Moments are
 				return err
 			}
 			printer.flush()
-			if printer.differs {
-				return exit.ErrNo
-			}
-			return nil
+			return report.Exit(finding.Report{Broken: printer.differs})
 		}),
 	}
 	flags := cmd.Flags()

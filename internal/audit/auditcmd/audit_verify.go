@@ -11,10 +11,11 @@ import (
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/internal/kit/cli/cmdline"
 	"github.com/varve-net/varve/internal/kit/cli/connection"
-	"github.com/varve-net/varve/internal/kit/cli/exit"
 	"github.com/varve-net/varve/internal/kit/cli/human"
 	"github.com/varve-net/varve/internal/kit/cli/output"
+	"github.com/varve-net/varve/internal/kit/cli/report"
 	"github.com/varve-net/varve/internal/kit/cli/witnessflag"
+	"github.com/varve-net/varve/verdict/finding"
 )
 
 func auditVerify(conn *connection.Connection, out *output.Printer) *cobra.Command {
@@ -26,7 +27,8 @@ func auditVerify(conn *connection.Connection, out *output.Printer) *cobra.Comman
 		Long: strings.TrimSpace(`
 This node records the digest of its tables whenever new ones are in force, and keeps at
 least the newest 32,768 digests. This command computes the tables again from the log and
-compares. The exit code is 1 if a digest differs.
+compares. The exit code is 1 if a digest differs, and else 4 if the log has deleted the
+events of one; --since leaves those out.
 
 With --witness it also compares what a node signed of itself (` + "`varve log head`" + `): the past
 up to then, the state, and the tables that it had in force. With --log it compares only
@@ -43,13 +45,8 @@ such heads; by default those in the cluster's archive.`),
 			if err != nil {
 				return err
 			}
-			if err := out.Print(resp.Msg, func() { showAuditVerify(conn, out, resp.Msg) }); err != nil {
-				return err
-			}
-			if len(resp.Msg.Mismatches) > 0 || !witnessflag.Agree(resp.Msg.Testimonies) {
-				return exit.ErrNo
-			}
-			return nil
+			r := verifyReport(resp.Msg, conn.Archive != "")
+			return report.PrintBeside(out, resp.Msg, r, func() { showAuditVerify(conn, out, resp.Msg, r) })
 		}),
 	}
 	cmd.Flags().Var(cmdline.FirstMomentFlag(out, &req.Since), "since", "only from this revision or time on: "+cmdline.MomentHelp)
@@ -61,7 +58,22 @@ such heads; by default those in the cluster's archive.`),
 	return out.WithFlag(cmd)
 }
 
-func showAuditVerify(conn *connection.Connection, out *output.Printer, r *varvev1.AuditVerifyResponse) {
+// verifyReport returns what a verification says. Of an archive, only heads were compared.
+func verifyReport(v *varvev1.AuditVerifyResponse, ofArchive bool) finding.Report {
+	r := witnessflag.Report(v.Testimonies)
+	r.Broken = r.Broken || len(v.Mismatches) > 0
+	if v.Skipped == 0 || ofArchive {
+		return r
+	}
+	detail := "the log has deleted their events"
+	if v.Compared > 0 {
+		detail += fmt.Sprintf("; to leave them out, give --since %d", v.First)
+	}
+	r.Add(finding.Gap{Kind: finding.NotTested, Name: "of " + human.Plural(int(v.Skipped), "set") + " of tables", Detail: detail})
+	return r
+}
+
+func showAuditVerify(conn *connection.Connection, out *output.Printer, r *varvev1.AuditVerifyResponse, answer finding.Report) {
 	g := output.NewGrid()
 	if conn.Archive == "" { // the heads in an archive are those of all its leaders
 		g.Add("Node", r.Node)
@@ -71,10 +83,13 @@ func showAuditVerify(conn *connection.Connection, out *output.Printer, r *varvev
 		g.Add("No longer kept", human.Number(r.Skipped))
 	}
 	verdict := out.Colors.Good.Sprint("the log explains everything that was in force")
+	if len(answer.Gaps) > 0 {
+		verdict = out.Colors.Warn.Sprint("undecided: nothing differs, but not all could be compared")
+	}
 	if len(r.Mismatches) > 0 {
 		verdict = out.Colors.Bad.Sprintf("%s differ", human.Plural(len(r.Mismatches), "set"))
 	}
-	if conn.Archive != "" && !witnessflag.Agree(r.Testimonies) {
+	if conn.Archive != "" && answer.Broken {
 		verdict = out.Colors.Bad.Sprint("the log does not explain what the nodes have signed")
 	}
 	g.Add("Verdict", verdict)

@@ -21,6 +21,7 @@ import (
 	"github.com/varve-net/varve/internal/kit/cli/human"
 	"github.com/varve-net/varve/internal/kit/cli/output"
 	"github.com/varve-net/varve/internal/kit/cli/render"
+	"github.com/varve-net/varve/internal/kit/cli/report"
 	"github.com/varve-net/varve/internal/kit/cli/witnessflag"
 	"github.com/varve-net/varve/internal/subscription"
 	"github.com/varve-net/varve/internal/x/phrase"
@@ -268,11 +269,12 @@ revision and its file are named.
 
 This does not find a log that somebody has rewritten as a whole, with all its checksums.
 Only a head that was kept elsewhere (` + "`varve log head`" + `) tells: with --witness, the exit code is 1 if
-the past up to it is another one, or can no longer be compared. Do it on a copy, on a
-machine that nobody else has changed.
+the past up to it is another one, and 4 if no head can be compared any more. Do it on a
+copy, on a machine that nobody else has changed.
 
 With --peers it compares this node's events and state with those of every other node
-instead, and says who differs, since which revision, and in which table.`),
+instead, and says who differs, since which revision, and in which table. The exit code is 1
+if a node differs, and else 4 if one cannot be compared.`),
 		Example: "  varve log verify\n  varve log verify --log copy.varve --witness heads\n" +
 			"  varve log verify --log /var/lib/varve\n  varve log verify --log yesterday.varve",
 		Args: cmdline.NoArgs,
@@ -307,13 +309,9 @@ instead, and says who differs, since which revision, and in which table.`),
 					v.Problem = "an agent could not start with it: " + problem
 				}
 			}
-			if err := out.Print(v, func() { showVerify(out, v) }); err != nil {
-				return err
-			}
-			if !verified(v) || !witnessflag.Agree(v.Testimonies) {
-				return exit.ErrNo
-			}
-			return nil
+			r := witnessflag.Report(v.Testimonies)
+			r.Broken = r.Broken || !verified(v)
+			return report.PrintBeside(out, v, r, func() { showVerify(out, v) })
 		},
 	}
 	witnesses = witnessflag.Add(conn, cmd)

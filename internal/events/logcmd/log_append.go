@@ -13,17 +13,18 @@ import (
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/internal/gitops"
-	"github.com/varve-net/varve/internal/kit/cli/calls"
 	"github.com/varve-net/varve/internal/kit/cli/cmdline"
 	"github.com/varve-net/varve/internal/kit/cli/connection"
 	"github.com/varve-net/varve/internal/kit/cli/exit"
 	"github.com/varve-net/varve/internal/kit/cli/human"
 	"github.com/varve-net/varve/internal/kit/cli/output"
 	"github.com/varve-net/varve/internal/kit/cli/render"
+	"github.com/varve-net/varve/internal/kit/cli/report"
 	"github.com/varve-net/varve/internal/kit/cli/witnessflag"
 	"github.com/varve-net/varve/internal/x/input"
 	"github.com/varve-net/varve/internal/x/pbjson"
 	"github.com/varve-net/varve/log/eventpb"
+	"github.com/varve-net/varve/verdict/finding"
 )
 
 func logAppend(conn *connection.Connection, out *output.Printer) *cobra.Command {
@@ -61,7 +62,7 @@ The exit code is 1 if an event was rejected or in conflict.`,
 			if len(req.Events) == 0 {
 				return exit.Usagef("%s: holds no event", files[0].Name)
 			}
-			return calls.AppendEvents(conn, out, cmd, req)
+			return report.Append(conn, out, cmd, req)
 		},
 	}
 	cmd.AddCommand(logAppendNote(conn, out))
@@ -87,7 +88,7 @@ the name that you give; the value is any JSON of up to 64 KiB.`,
 				e.ExpectedRevision = &expected
 			}
 			e.Payload = &eventpb.Event_Note{Note: note}
-			return calls.AppendEvents(conn, out, cmd, &varvev1.AppendRequest{Events: []*eventpb.Event{e}})
+			return report.Append(conn, out, cmd, &varvev1.AppendRequest{Events: []*eventpb.Event{e}})
 		},
 	}
 	flags := cmd.Flags()
@@ -156,7 +157,7 @@ func showVerify(out *output.Printer, v *varvev1.VerifyResponse) {
 	}
 	g.Add("Took", human.Duration(time.Duration(v.ReplayNanoseconds)))
 	switch {
-	case verified(v) && !witnessflag.Agree(v.Testimonies):
+	case verified(v) && witnessflag.Report(v.Testimonies).ExitCode() != finding.ExitWell:
 		g.Add("Verdict", out.Colors.Bad.Sprint("NOT CONFIRMED")+": the records fit together, but the witnesses do not confirm them")
 	case verified(v):
 		g.Add("Verdict", out.Colors.Good.Sprint("intact"))

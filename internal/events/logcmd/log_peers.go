@@ -9,9 +9,10 @@ import (
 
 	"github.com/varve-net/varve/api"
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
-	"github.com/varve-net/varve/internal/kit/cli/exit"
 	"github.com/varve-net/varve/internal/kit/cli/human"
 	"github.com/varve-net/varve/internal/kit/cli/output"
+	"github.com/varve-net/varve/internal/kit/cli/report"
+	"github.com/varve-net/varve/verdict/finding"
 )
 
 // comparePeers compares the log and state of the connected node with those of all others, and prints the
@@ -22,16 +23,19 @@ func comparePeers(ctx context.Context, out *output.Printer, c *api.Client) error
 		return err
 	}
 	r := resp.Msg
-	problems, differ := 0, 0
+	var answer finding.Report
+	differ := 0
 	for _, n := range r.Nodes {
-		if n.Problem != "" {
-			problems++
-		}
-		if n.DiffersSince > 0 || len(n.Tables) > 0 { // a node that does not answer proves nothing
+		switch {
+		case n.Problem == "":
+		case len(n.Chain) > 0:
 			differ++
+		default:
+			answer.Add(finding.Gap{Kind: finding.NotTested, Name: "of node " + n.Name, Nodes: []string{n.Name}, Detail: n.Problem})
 		}
 	}
-	if err := out.Print(r, func() {
+	answer.Broken = differ > 0
+	return report.PrintBeside(out, r, answer, func() {
 		g := output.NewGrid("NODE", "REVISION", "BESIDE "+strings.ToUpper(r.Node))
 		for _, n := range r.Nodes {
 			g.Add(n.Name, human.Number(n.Revision), comparison(out, n))
@@ -40,13 +44,7 @@ func comparePeers(ctx context.Context, out *output.Printer, c *api.Client) error
 		if differ > 1 && differ == len(r.Nodes) {
 			fmt.Fprintf(out.Stdout, "\nall others differ, so %s is probably the wrong one; run the command on another node, too\n", r.Node)
 		}
-	}); err != nil {
-		return err
-	}
-	if problems > 0 {
-		return exit.ErrNo
-	}
-	return nil
+	})
 }
 
 func comparison(out *output.Printer, n *varvev1.ComparedNode) string {

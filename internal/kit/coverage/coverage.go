@@ -90,7 +90,8 @@ func Report(c *varvev1.Coverage) finding.Report {
 // Behind returns a gap for each node that has not confirmed a change.
 func Behind(nodes []*varvev1.NodeBehind) (all []finding.Gap) {
 	for _, b := range nodes {
-		all = append(all, finding.Gap{Kind: finding.NotEnforced, Nodes: []string{b.Node}, Detail: b.Reason})
+		detail := b.Reason + "; if the node is gone for good, run `varve node remove " + b.Node + "`"
+		all = append(all, finding.Gap{Kind: finding.NotEnforced, Nodes: []string{b.Node}, Detail: detail})
 	}
 	return all
 }

@@ -36,6 +36,7 @@ const maxUnmanaged = 20
 type folderDiff struct {
 	plan        *varvev1.ApplyObjectsResponse
 	connections *diffReport // nil if no object changes
+	isWhole     bool        // the sets are the whole configuration, so an object in no set is a difference
 }
 
 // Diff returns `varve diff`.
@@ -50,9 +51,10 @@ Show what 'varve apply' with the same flags would do: the objects that change, a
 connections that open and close. It changes nothing, and a reader's certificate is enough.
 Where a selector matches no endpoint, a stand-in such as shop/{app=web} takes its place.
 It also names the objects that are in no set, such as a policy that was added by hand.
+With --prune, they count as a difference.
 
-Exit codes, as for kubectl diff: 0 no object changes, 1 some do, 2 the apply would be
-refused, 3 the cluster cannot be asked, 4 none changes, but the node may lack changes.`,
+Exit codes, as for kubectl diff: 0 nothing differs, 1 something does, 2 the apply would be
+refused, 3 the cluster cannot be asked, 4 nothing differs, but the node may lack changes.`,
 		Example: `
   varve diff cluster/
   varve diff --prune cluster/ -o markdown
@@ -68,7 +70,7 @@ refused, 3 the cluster cannot be asked, 4 none changes, but the node may lack ch
 			}
 			if err != nil {
 				message, code := exit.Explain(cmd.Context(), err)
-				return &exit.Error{Code: max(code, exit.Usage), Err: errors.New(message)} // 1 means only that something changes
+				return &exit.Error{Code: max(code, exit.Usage), Err: errors.New(message)} // 1 means only that something differs
 			}
 			return report.Exit(d.report())
 		},
@@ -82,7 +84,7 @@ refused, 3 the cluster cannot be asked, 4 none changes, but the node may lack ch
 
 // report returns what the diff says. No gap changes that an object differs.
 func (d *folderDiff) report() finding.Report {
-	r := finding.Report{Broken: d.connections != nil}
+	r := finding.Report{Broken: d.connections != nil || d.hasStrays()}
 	if d.connections == nil || d.connections.replay == nil { // a replay has the gaps of the plan too
 		r.Gaps = finding.DecodeGaps(d.plan.Doubts...)
 	}
@@ -90,6 +92,18 @@ func (d *folderDiff) report() finding.Report {
 		r.Gaps = append(r.Gaps, d.connections.report().Gaps...)
 	}
 	return r
+}
+
+// hasStrays reports whether the cluster differs by objects that were made by hand.
+func (d *folderDiff) hasStrays() bool { return d.isWhole && len(d.plan.Unmanaged) > 0 }
+
+// unmanagedLine names the objects that are in no set. names is their list.
+func (d *folderDiff) unmanagedLine(names string) string {
+	line := "In no set, so no apply changes them: " + names + "."
+	if d.hasStrays() {
+		line += " Add them to the folder (`varve get` prints their manifests), or delete them."
+	}
+	return line
 }
 
 func diffFolder(ctx context.Context, conn *connection.Connection, f *gitops.Folder, o diffOptions) (*folderDiff, error) {
@@ -101,7 +115,7 @@ func diffFolder(ctx context.Context, conn *connection.Connection, f *gitops.Fold
 	if err != nil {
 		return nil, err
 	}
-	d := &folderDiff{plan: resp.Msg}
+	d := &folderDiff{plan: resp.Msg, isWhole: f.Request.Prune}
 	changed := slices.DeleteFunc(slices.Clone(d.plan.Objects), func(o *varvev1.AppliedObject) bool { return !gitops.FolderChanges(o) })
 	if len(changed) == 0 {
 		return d, nil
@@ -158,7 +172,7 @@ func (d *folderDiff) print(out *output.Printer) error {
 		}
 		fmt.Fprintf(out.Stdout, "Set %s: %s.\n", d.plan.Set, gitops.FolderCounts(d.plan.Objects))
 		if len(d.plan.Unmanaged) > 0 {
-			fmt.Fprintf(out.Stdout, "In no set, so no apply changes them: %s.\n", phrase.List(d.plan.Unmanaged, maxUnmanaged))
+			fmt.Fprintln(out.Stdout, d.unmanagedLine(phrase.List(d.plan.Unmanaged, maxUnmanaged)))
 		}
 	case formatMarkdown:
 		fmt.Fprint(out.Stdout, d.objectsMarkdown())
@@ -195,7 +209,7 @@ func (d *folderDiff) objectsMarkdown() string {
 	var b markdown
 	fmt.Fprintf(&b, "### Objects of the set %s\n\n%s.\n\n", b.codeSpan(d.plan.Set), gitops.FolderCounts(d.plan.Objects))
 	if len(d.plan.Unmanaged) > 0 {
-		fmt.Fprintf(&b, "In no set, so no apply changes them: %s.\n\n", b.codeSpan(phrase.List(d.plan.Unmanaged, maxUnmanaged)))
+		fmt.Fprintf(&b, "%s\n\n", d.unmanagedLine(b.codeSpan(phrase.List(d.plan.Unmanaged, maxUnmanaged))))
 	}
 	omitted := 0
 	for _, action := range []string{"deleted", "configured", "created", "kept"} {
@@ -234,7 +248,7 @@ func (d *folderDiff) printJSON(out *output.Printer) (err error) {
 		Unmanaged   []string          `json:"unmanaged,omitempty"`
 		Connections json.RawMessage   `json:"connections"`
 		Doubts      []json.RawMessage `json:"doubts"`
-	}{Differs: d.connections != nil, Set: d.plan.Set, Unmanaged: d.plan.Unmanaged}
+	}{Differs: d.report().Broken, Set: d.plan.Set, Unmanaged: d.plan.Unmanaged}
 	doc.Doubts, err = report.GapsJSON(d.report())
 	if err != nil {
 		return err

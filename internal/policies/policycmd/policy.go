@@ -24,6 +24,8 @@ import (
 	"github.com/varve-net/varve/internal/kit/cli/output"
 	"github.com/varve-net/varve/internal/kit/cli/policyref"
 	"github.com/varve-net/varve/internal/kit/cli/render"
+	"github.com/varve-net/varve/internal/kit/cli/report"
+	"github.com/varve-net/varve/internal/kit/unconfirmed"
 	"github.com/varve-net/varve/internal/x/input"
 	"github.com/varve-net/varve/internal/x/yamltext"
 	"github.com/varve-net/varve/policy"
@@ -146,7 +148,7 @@ func policyDelete(conn *connection.Connection, out *output.Printer) *cobra.Comma
 	cmd := &cobra.Command{
 		Use:               "delete POLICY... | -f FILE",
 		Short:             "Delete policies",
-		Long:              strings.TrimSpace("Delete policies by name, or those that a manifest names.\n" + policyref.Help),
+		Long:              strings.TrimSpace("Delete policies by name, or those that a manifest names.\n"+policyref.Help) + report.ChangeHelp,
 		Example:           "  varve policy delete cnp/default/web\n  varve policy delete -f web.yaml",
 		ValidArgsFunction: complete.Each(conn, complete.Policies),
 		RunE: conn.WithClient(func(c *api.Client, cmd *cobra.Command, args []string) error {
@@ -159,18 +161,23 @@ func policyDelete(conn *connection.Connection, out *output.Printer) *cobra.Comma
 				return exit.Usagef("--expected-revision and --request-id: need a single policy, not %d", named)
 			}
 			deleted := out.NewDeletions()
-			return errors.Join(cmdline.IgnoreNotFound(ignore, absent), cmdline.EachOf(groupsLast(refs), func(ref policy.Ref) error {
+			var behind []*varvev1.NodeBehind
+			refs = groupsLast(refs)
+			failed := cmdline.EachOf(refs, func(ref policy.Ref) error {
 				req := &varvev1.DeletePolicyRequest{Ref: ref.PB(), RequestId: requestID}
 				if cmd.Flags().Changed("expected-revision") {
 					req.ExpectedRevision = &expected
 				}
-				resp, err := c.Policies.Delete(cmd.Context(), connect.NewRequest(req))
+				mayBeLast := ignore || ref == refs[len(refs)-1]
+				resp, err := c.Policies.Delete(cmd.Context(), unconfirmed.RequestIf(mayBeLast && behind == nil, req))
 				if err != nil {
 					return cmdline.IgnoreNotFound(ignore, fmt.Errorf("policy %w", err))
 				}
+				behind = append(behind, unconfirmed.Nodes(resp.Trailer())...)
 				deleted.Add("policy", ref.String(), resp.Msg.Revision)
 				return nil
-			}), deleted.End())
+			})
+			return report.EndDeletions(out, deleted, behind, errors.Join(cmdline.IgnoreNotFound(ignore, absent), failed))
 		}),
 	}
 	flags := cmd.Flags()

@@ -19,6 +19,7 @@ import (
 	"github.com/varve-net/varve/internal/kit/cli/human"
 	"github.com/varve-net/varve/internal/kit/cli/output"
 	"github.com/varve-net/varve/internal/kit/cli/policyref"
+	"github.com/varve-net/varve/internal/kit/cli/report"
 	"github.com/varve-net/varve/internal/x/input"
 )
 
@@ -34,10 +35,9 @@ func policyApply(conn *connection.Connection, out *output.Printer) *cobra.Comman
 Apply the policies in manifests: files, directories, or - for standard input. The
 policies of one file are applied together or not at all, unless they are more than
 4,096 or 4 MiB. Nothing is applied unless all files are valid. Objects of other kinds
-are skipped. The command returns once the kernel of this node enforces the
-policies, and names the nodes that have not confirmed them three seconds later. With
---wait it gives each node that can be reached 30 seconds, and counts the nodes.
-With --dry-run the agent checks everything and says what it would do.`,
+are skipped. The command returns once all nodes enforce the policies. The other nodes
+get three seconds. With --wait it gives each node that can be reached 30 seconds, and
+counts the nodes. With --dry-run the agent checks everything and says what it would do.` + report.ChangeHelp,
 		Example: `
   varve policy apply -f web.yaml
   varve policy apply policies/
@@ -86,7 +86,7 @@ With --dry-run the agent checks everything and says what it would do.`,
 					printApplied(out, resp.Msg, dryRun)
 				}
 			}
-			return out.Print(&applied, func() {})
+			return report.PrintBeside(out, &applied, report.OfChange(applied.Behind), func() {})
 		}),
 	}
 	flags := cmd.Flags()
@@ -142,9 +142,6 @@ func printApplied(out *output.Printer, resp *varvev1.ApplyPolicyResponse, dryRun
 	}
 	if resp.Nodes > 0 {
 		fmt.Fprintf(out.Stdout, "in force on %s\n", human.Plural(int(resp.Nodes), "node"))
-	}
-	for _, b := range resp.Behind {
-		fmt.Fprintf(out.Stderr, "varve: warning: node %s: may not enforce it yet: %s\n", b.Node, b.Reason)
 	}
 }
 

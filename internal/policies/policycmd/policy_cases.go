@@ -20,8 +20,10 @@ import (
 	"github.com/varve-net/varve/internal/kit/cli/exit"
 	"github.com/varve-net/varve/internal/kit/cli/human"
 	"github.com/varve-net/varve/internal/kit/cli/output"
+	"github.com/varve-net/varve/internal/kit/cli/report"
 	"github.com/varve-net/varve/internal/x/input"
 	"github.com/varve-net/varve/policy/policytest"
+	"github.com/varve-net/varve/verdict/finding"
 )
 
 // shownFailures is how many failed cases are shown in full without -v. A broken rule often makes hundreds of
@@ -63,7 +65,7 @@ engine "bpf" writes these tables to BPF maps of its own, and runs a packet throu
 real eBPF programs for each verdict. It needs root, and does not touch what the node
 enforces. With "both", each engine must give the expected verdict.
 
-The exit code is 1 if a case fails.`,
+The exit code is 1 if a case fails, and else 4 if one is refused.`,
 		Example: `
   varve policy test cases.jsonl.gz
   varve policy test --engine both *.jsonl
@@ -80,7 +82,7 @@ The exit code is 1 if a case fails.`,
 			}()
 			bar := out.NewBar("cases")
 			opts.Progress = bar.Set
-			report, err := policytest.Run(cmd.Context(), args, opts)
+			results, err := policytest.Run(cmd.Context(), args, opts)
 			bar.Clear()
 			var unread *fs.PathError
 			if errors.As(err, &unread) {
@@ -89,17 +91,14 @@ The exit code is 1 if a case fails.`,
 			if err != nil {
 				return err
 			}
-			if report.Cases == 0 {
+			if results.Cases == 0 {
 				// This is an error, so that a wrong path does not pass in CI.
 				return exit.Usagef("%s: no case in any of the files", strings.Join(args, ", "))
 			}
-			if err := writeReport(out, report, junit, verbose, force); err != nil {
+			if err := writeReport(out, results, junit, verbose, force); err != nil {
 				return err
 			}
-			if report.Failed > 0 {
-				return exit.ErrNo
-			}
-			return nil
+			return report.Exit(casesReport(results))
 		},
 	}
 	flags := cmd.Flags()
@@ -129,11 +128,21 @@ func isEarlierReport(path string) bool {
 	return err == nil && policytest.IsJUnit(text)
 }
 
+// casesReport returns what a run says. A refused case has neither passed nor failed.
+func casesReport(results *policytest.Report) finding.Report {
+	r := finding.Report{Broken: results.Failed > 0}
+	if results.Refused > 0 {
+		const why = "varve does not support a field; -v names it"
+		r.Add(finding.Gap{Kind: finding.Unread, Name: human.Plural(results.Refused, "refused case"), Detail: why})
+	}
+	return r
+}
+
 // writeReport prints a report in the chosen format. If junit names a file, it also writes the report there.
-func writeReport(out *output.Printer, report *policytest.Report, junit string, verbose, force bool) error {
+func writeReport(out *output.Printer, results *policytest.Report, junit string, verbose, force bool) error {
 	if junit != "" {
 		var xml bytes.Buffer
-		if err := policytest.WriteJUnit(&xml, report); err != nil {
+		if err := policytest.WriteJUnit(&xml, results); err != nil {
 			return err
 		}
 		if err := output.CheckNew(junit, force || isEarlierReport(junit)); err != nil {
@@ -145,16 +154,17 @@ func writeReport(out *output.Printer, report *policytest.Report, junit string, v
 	}
 	switch out.Format {
 	case output.Table:
-		showReport(out, report, verbose)
+		showReport(out, results, verbose)
+		report.Write(out, out.Stdout, casesReport(results))
 		return nil
 	case output.JUnit:
-		return policytest.WriteJUnit(out.Stdout, report)
+		return policytest.WriteJUnit(out.Stdout, results)
 	}
-	doc, err := json.Marshal(report)
+	doc, err := json.Marshal(results)
 	if err != nil {
 		return err
 	}
-	return out.PrintJSON(doc)
+	return report.PrintDocument(out, doc, casesReport(results))
 }
 
 func showReport(out *output.Printer, r *policytest.Report, verbose bool) {

@@ -18,10 +18,12 @@ import (
 	"github.com/varve-net/varve/internal/kit/cli/fileargs"
 	"github.com/varve-net/varve/internal/kit/cli/output"
 	"github.com/varve-net/varve/internal/kit/cli/policyref"
+	"github.com/varve-net/varve/internal/kit/cli/report"
 	"github.com/varve-net/varve/internal/x/input"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/policy"
 	"github.com/varve-net/varve/policy/advise"
+	"github.com/varve-net/varve/verdict/finding"
 )
 
 func policyValidate(conn *connection.Connection, out *output.Printer) *cobra.Command {
@@ -64,10 +66,7 @@ no agent.`,
 			if !without && resp.Revision == 0 && len(resp.Valid) > 0 {
 				fmt.Fprintln(out.Stderr, out.Colors.Dim.Sprint("not compared with the existing policies, since no agent was asked"))
 			}
-			if len(resp.Errors) > 0 {
-				return exit.ErrNo
-			}
-			return nil
+			return report.Exit(finding.Report{Broken: len(resp.Errors) > 0})
 		},
 	}
 	cmd.Flags().StringArrayVarP(&files, "filename", "f", nil, "manifest: a file, a directory, or - for standard input; repeatable")

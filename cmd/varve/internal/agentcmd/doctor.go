@@ -1,6 +1,7 @@
 package agentcmd
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -13,8 +14,8 @@ import (
 	"github.com/varve-net/varve/internal/agent"
 	"github.com/varve-net/varve/internal/doctor"
 	"github.com/varve-net/varve/internal/kit/cli/cmdline"
-	"github.com/varve-net/varve/internal/kit/cli/exit"
 	"github.com/varve-net/varve/internal/kit/cli/output"
+	"github.com/varve-net/varve/internal/kit/cli/report"
 	"github.com/varve-net/varve/internal/kit/node"
 )
 
@@ -27,7 +28,7 @@ func Doctor(out *output.Printer, configFile string) *cobra.Command {
 Diagnose what keeps varve from working on this machine: kernel, modules, file systems,
 clock, ports, routes, firewalls, CNI files and network managers. Each finding says what it
 breaks, and how to fix it. The command changes nothing. The exit code is 1 if a finding is
-a fault; warnings do not count.
+a fault, and else 4 if a check could not look. Other warnings do not count.
 
 It also prints how the agent would start, and why: create, continue, join, catch up,
 recover or wait. A node that cannot start by itself counts as a fault.
@@ -45,18 +46,17 @@ flags, environment and configuration file. If an agent runs, it takes that one's
 			return err
 		}
 		needs.LoadPrograms = func() error { return tryPrograms(&given.cfg) }
-		report := diagnose(cmd.Context(), given, needs)
+		found := diagnose(cmd.Context(), given, needs)
+		answer := found.Answer()
 		if out.Format == output.Table {
-			showFindings(out, report)
-		} else if doc, err := json.Marshal(report); err != nil {
-			return err
-		} else if err := out.PrintJSON(doc); err != nil {
+			showFindings(out, found)
+			return report.Exit(answer)
+		}
+		doc, err := json.Marshal(found)
+		if err != nil {
 			return err
 		}
-		if !report.OK {
-			return exit.ErrNo
-		}
-		return nil
+		return cmp.Or(report.PrintDocument(out, doc, answer), report.Exit(answer))
 	}
 	return out.WithFlag(cmd)
 }
@@ -78,18 +78,18 @@ func WriteFindings(ctx context.Context, configFile string, socket string, w io.W
 
 // diagnose checks the machine, and adds how its agent would start.
 func diagnose(ctx context.Context, given *agentSettings, needs doctor.Config) doctor.Report {
-	report := doctor.Run(ctx, needs)
-	report.Findings = append(report.Findings, given.unseen...)
+	found := doctor.Run(ctx, needs)
+	found.Findings = append(found.Findings, given.unseen...)
 	start, err := agent.PlanStart(ctx, given.cfg)
 	if err == nil {
-		report.Start, report.OK = &start, report.OK && !start.Blocked
-		return report
+		found.Start, found.OK = &start, found.OK && !start.Blocked
+		return found
 	}
-	report.Findings = append(report.Findings, doctor.Finding{
+	found.Findings = append(found.Findings, doctor.Finding{
 		Check: "state", Severity: doctor.Warning, Problem: "the state directory cannot be read: " + err.Error(),
-		Breaks: "the agent may not start", Remedy: "sudo varve doctor",
+		Breaks: "the agent may not start", Remedy: "sudo varve doctor", Unseen: true,
 	})
-	return report
+	return found
 }
 
 // tryPrograms loads the programs that the settings need, with maps of their own, and releases them.

@@ -121,7 +121,7 @@ func (s *agentSettings) load() error {
 
 func (s *agentSettings) noteUnseen(check, problem, remedy string) {
 	s.unseen = append(s.unseen, doctor.Finding{
-		Check: check, Severity: doctor.Warning, Problem: problem, Breaks: "a problem may stay hidden", Remedy: remedy,
+		Check: check, Severity: doctor.Warning, Problem: problem, Breaks: "a problem may stay hidden", Remedy: remedy, Unseen: true,
 	})
 }
 

@@ -1,4 +1,4 @@
-// Package calls has the ways to call the API that commands share: requests, streams and appends.
+// Package calls has the ways to call the API that commands share: requests and streams.
 package calls
 
 import (

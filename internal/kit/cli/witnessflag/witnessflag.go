@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"slices"
 
 	"github.com/spf13/cobra"
 
@@ -16,6 +17,7 @@ import (
 	"github.com/varve-net/varve/internal/kit/past"
 	"github.com/varve-net/varve/internal/x/input"
 	"github.com/varve-net/varve/log/witness"
+	"github.com/varve-net/varve/verdict/finding"
 )
 
 // Flag is the value of --witness: heads, given as lines or in files.
@@ -85,17 +87,16 @@ func (w *Flag) Lines() ([]string, error) {
 	return out, err
 }
 
-// Agree tells whether the log passes the comparison with earlier heads: no head contradicts it, and at
-// least one could be compared if there are any.
-func Agree(all []*varvev1.Testimony) bool {
-	same := len(all) == 0
-	for _, t := range all {
-		if t.Verdict == varvev1.Testimony_DIFFERS {
-			return false
-		}
-		same = same || t.Verdict == varvev1.Testimony_SAME
+// Report returns what the comparison with some heads says. A head that is the same also confirms all that is older.
+func Report(all []*varvev1.Testimony) (r finding.Report) {
+	has := func(verdict varvev1.Testimony_Verdict) bool {
+		return slices.ContainsFunc(all, func(t *varvev1.Testimony) bool { return t.Verdict == verdict })
 	}
-	return same
+	r.Broken = has(varvev1.Testimony_DIFFERS)
+	if len(all) > 0 && !r.Broken && !has(varvev1.Testimony_SAME) {
+		r.Add(finding.Gap{Kind: finding.NotTested, Name: "of the witnesses", Detail: "no head can be compared any more; give a newer one"})
+	}
+	return r
 }
 
 // ShowResults prints the result of the comparison with each head.

@@ -1,36 +1,45 @@
-package calls
+package report
 
 import (
 	"fmt"
+	"slices"
 
 	"connectrpc.com/connect"
 	"github.com/spf13/cobra"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/internal/kit/cli/connection"
-	"github.com/varve-net/varve/internal/kit/cli/exit"
 	"github.com/varve-net/varve/internal/kit/cli/output"
+	"github.com/varve-net/varve/internal/kit/unconfirmed"
 )
 
-// AppendEvents appends a group of events and prints the result for each.
-func AppendEvents(conn *connection.Connection, out *output.Printer, cmd *cobra.Command, req *varvev1.AppendRequest) error {
+// Append appends a group of events, and prints the result for each. It does not wait for any kernel.
+func Append(conn *connection.Connection, out *output.Printer, cmd *cobra.Command, req *varvev1.AppendRequest) error {
+	return sendAppend(conn, out, cmd, connect.NewRequest(req))
+}
+
+// AppendChange is like [Append], for events that all nodes must confirm.
+func AppendChange(conn *connection.Connection, out *output.Printer, cmd *cobra.Command, req *varvev1.AppendRequest) error {
+	return sendAppend(conn, out, cmd, unconfirmed.RequestIf(true, req))
+}
+
+func sendAppend(conn *connection.Connection, out *output.Printer, cmd *cobra.Command, req *connect.Request[varvev1.AppendRequest]) error {
 	c, err := conn.Dial(cmd.Context())
 	if err != nil {
 		return err
 	}
-	resp, err := c.Log.Append(cmd.Context(), connect.NewRequest(req))
+	resp, err := c.Log.Append(cmd.Context(), req)
 	if err != nil {
 		return err
 	}
-	if err := out.Print(resp.Msg, func() { showResults(out, resp.Msg) }); err != nil {
-		return err
-	}
-	for _, r := range resp.Msg.Results {
-		if o := outcomeOf(r); o != varvev1.Outcome_OUTCOME_APPLIED && o != varvev1.Outcome_OUTCOME_REPEAT {
-			return exit.ErrNo
-		}
-	}
-	return nil
+	r := OfChange(unconfirmed.Nodes(resp.Trailer()))
+	r.Broken = slices.ContainsFunc(resp.Msg.Results, isRefused)
+	return PrintBeside(out, resp.Msg, r, func() { showResults(out, resp.Msg) })
+}
+
+func isRefused(r *varvev1.AppendResult) bool {
+	o := outcomeOf(r)
+	return o != varvev1.Outcome_OUTCOME_APPLIED && o != varvev1.Outcome_OUTCOME_REPEAT
 }
 
 // outcomeOf returns the outcome of an event. The repeat of a rejected event counts as rejected.

@@ -1,0 +1,61 @@
+package report
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+
+	"connectrpc.com/connect"
+	"github.com/spf13/cobra"
+	"google.golang.org/protobuf/proto"
+
+	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/internal/kit/cli/output"
+	"github.com/varve-net/varve/internal/kit/coverage"
+	"github.com/varve-net/varve/internal/kit/unconfirmed"
+	"github.com/varve-net/varve/verdict/finding"
+)
+
+// ChangeHelp ends the help of a command that changes what nodes enforce.
+const ChangeHelp = `
+
+The exit code is 4 if the change is recorded, but a node has not confirmed it in time.`
+
+// OfChange returns the report of a change that some nodes have not confirmed.
+func OfChange(behind []*varvev1.NodeBehind) finding.Report {
+	return finding.Report{Gaps: coverage.Behind(behind)}
+}
+
+// dryRunner is a request that can ask for a dry run.
+type dryRunner interface{ GetDryRun() bool }
+
+// Change calls a method of the API that changes what nodes enforce, and ends the command as [PrintBeside] does.
+func Change[Q, R any, M interface {
+	*R
+	proto.Message
+}](
+	out *output.Printer, cmd *cobra.Command,
+	method func(context.Context, *connect.Request[Q]) (*connect.Response[R], error), request *Q, show func(M),
+) error {
+	dry, mayBeDry := any(request).(dryRunner)
+	changes := !mayBeDry || !dry.GetDryRun()
+	resp, err := method(cmd.Context(), unconfirmed.RequestIf(changes, request))
+	if err != nil {
+		return err
+	}
+	return PrintBeside(out, M(resp.Msg), OfChange(unconfirmed.Nodes(resp.Trailer())), func() { show(resp.Msg) })
+}
+
+// EndDeletions ends a command that deletes objects one by one. failed is the error of those that it could not delete.
+func EndDeletions(out *output.Printer, deleted *output.Deletions, behind []*varvev1.NodeBehind, failed error) error {
+	r := OfChange(behind)
+	if out.Format == output.Table {
+		Write(out, out.Stderr, r)
+		return cmp.Or(failed, Exit(r))
+	}
+	doc, err := json.Marshal(deleted)
+	if err == nil {
+		err = PrintDocument(out, doc, r)
+	}
+	return cmp.Or(err, failed, Exit(r))
+}
