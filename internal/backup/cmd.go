@@ -23,6 +23,7 @@ import (
 	"github.com/varve-net/varve/internal/kit/cli/fileargs"
 	"github.com/varve-net/varve/internal/kit/cli/human"
 	"github.com/varve-net/varve/internal/kit/cli/output"
+	"github.com/varve-net/varve/internal/kit/cli/report"
 	"github.com/varve-net/varve/internal/kit/past"
 	"github.com/varve-net/varve/internal/x/durable"
 	"github.com/varve-net/varve/internal/x/owned"
@@ -49,6 +50,7 @@ Copy the log of a running agent, with its history and newest state, to the direc
 DIR. Appends continue meanwhile. The next backup to the same directory copies only new
 records. Records that the agent has deleted since then stay in the backup, up to
 --max-bytes. A node without a leader makes a backup too, and warns that it may be old.
+The exit code is then 4.
 
 To restore, start an agent with a copy of DIR as its --state-dir. Commands that read the
 state or the events answer from DIR with --log. DIR also has this node's summaries of
@@ -192,7 +194,7 @@ func (b *backup) run(ctx context.Context) (err error) {
 	if who := epoch.LockedOut(view, identity.Node); who != "" && !hasKeys {
 		fmt.Fprintf(b.out.Stderr, "the backup has no keys (see --with-keys), so if the cluster continues from it, %s\n", who)
 	}
-	return nil
+	return report.Exit(calls.CopyReport(mayBeOld))
 }
 
 // removeWork removes the directory work. After the exchange that is the old backup, in which users may have put

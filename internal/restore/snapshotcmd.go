@@ -1,6 +1,7 @@
 package restore
 
 import (
+	"cmp"
 	"encoding/hex"
 	"errors"
 	"fmt"
@@ -80,7 +81,8 @@ func snapshotSave(conn *connection.Connection, out *output.Printer) *cobra.Comma
 			if err != nil {
 				return err
 			}
-			return result.Print(out, "snapshot", "")
+			err = result.Print(out, "snapshot", "")
+			return cmp.Or(err, report.Exit(calls.CopyReport(result.MayBeOld)))
 		}),
 	}
 	cmd.Flags().StringVarP(&file, "file", "f", "", "file to write (default standard output)")

@@ -85,7 +85,7 @@ func TestWritesAtANodeThatIsBehind(t *testing.T) {
 	for _, m := range []*testcluster.Machine{deposed, worker} {
 		var out string
 		testwait.Until(t, "an answer at "+m.Name, func(ctx context.Context) (err error) {
-			out, err = m.Varve(ctx, "policy", "apply", w.values["OLD-POLICY"])
+			out, err = m.Change(ctx, "policy", "apply", w.values["OLD-POLICY"])
 			return err
 		})
 		if !strings.Contains(out, "created") {
@@ -97,14 +97,15 @@ func TestWritesAtANodeThatIsBehind(t *testing.T) {
 	}
 }
 
-// wantCopiesMarked checks that a backup and a snapshot succeed, and say whether they may be old.
+// wantCopiesMarked checks that a backup and a snapshot are made, and say whether they may be old.
 func (w *staleCluster) wantCopiesMarked(m *testcluster.Machine, old bool) {
 	var running sync.WaitGroup
 	for _, command := range []string{"log backup -o json", "snapshot save -o json -f"} {
 		running.Go(func() {
 			out, err := m.Varve(w.Context(), append(w.words(command), filepath.Join(w.TempDir(), "copy"))...)
 			warns := strings.Contains(out, "may be old")
-			if err != nil || warns != old || !strings.Contains(out, fmt.Sprintf(`"mayBeOld": %t`, old)) {
+			marked := strings.Contains(out, fmt.Sprintf(`"mayBeOld": %t`, old))
+			if exitCode(err) != map[bool]int{true: 4}[old] || warns != old || !marked {
 				w.Errorf("%s: varve %s: %v; want mayBeOld %t: %s", m.Name, command, err, old, out)
 			}
 		})
@@ -118,6 +119,8 @@ func (w *staleCluster) check(m *testcluster.Machine, isWorker bool, c call, own 
 	switch {
 	case c.needs == nothing && c.command == "apply": // a dry run, which judges by the node's own log
 		code, says = 4, "may lack changes"
+	case c.needs == nothing && c.command == "endpoint label":
+		code, says = 4, "may not enforce it yet"
 	case c.needs == nothing:
 		code, says = 0, ""
 	case c.needs == ownRefusal:
@@ -126,15 +129,20 @@ func (w *staleCluster) check(m *testcluster.Machine, isWorker bool, c call, own 
 		code, says = 1, "call a voter"
 	}
 	out, err := m.Varve(w.Context(), w.words(c.command+" "+own.Replace(c.args))...)
-	got := 0
-	if exit, ok := errors.AsType[*exec.ExitError](err); ok {
-		got = exit.ExitCode()
-	} else if err != nil {
-		got = -1
-	}
-	if got != code || !strings.Contains(out, says) {
+	if got := exitCode(err); got != code || !strings.Contains(out, says) {
 		w.Errorf("%s: varve %s %s: exit code %d, want %d and %q: %s", m.Name, c.command, c.args, got, code, says, out)
 	}
+}
+
+// exitCode returns the exit code in the error of a command, or -1 if it has not run.
+func exitCode(err error) int {
+	if exit, ok := errors.AsType[*exec.ExitError](err); ok {
+		return exit.ExitCode()
+	}
+	if err != nil {
+		return -1
+	}
+	return 0
 }
 
 // staleCluster is a cluster with the files and ids that calls name.

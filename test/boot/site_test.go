@@ -138,7 +138,7 @@ func (s *site) allowPorts(t *testing.T, port uint16) {
 	must(t, os.WriteFile(path, fmt.Appendf(nil, `{apiVersion: cilium.io/v2, kind: CiliumClusterwideNetworkPolicy, metadata: {name: nodes},
   spec: {nodeSelector: {}, ingress: [{fromEntities: [cluster]},
     {fromEntities: [all], toPorts: [{ports: [{port: "%d", protocol: TCP}, {port: "%d", protocol: TCP}]}]}]}}`, allowedPort, port), 0o600))
-	_, err := s.founder.Varve(t.Context(), "policy", "apply", "-f", path)
+	_, err := s.founder.Change(t.Context(), "policy", "apply", "-f", path)
 	must(t, err)
 }
 

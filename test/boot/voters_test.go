@@ -151,7 +151,7 @@ func (c *trio) poll(t *testing.T, m *testcluster.Machine, try func(context.Conte
 func (c *trio) acknowledge(t *testing.T, m *testcluster.Machine) {
 	name := fmt.Sprintf("ns-%d-x", len(c.acknowledged))
 	c.poll(t, m, func(ctx context.Context) error {
-		_, err := m.Varve(ctx, "namespace", "apply", name)
+		_, err := m.Change(ctx, "namespace", "apply", name)
 		return err
 	})
 	c.acknowledged = append(c.acknowledged, name)
@@ -186,7 +186,7 @@ func TestVerifyOfVoters(t *testing.T) {
 		return string(out), err
 	}
 	backup := filepath.Join(t.TempDir(), "backup")
-	_, err = c.founder.Varve(t.Context(), "log", "backup", "--with-keys", backup)
+	_, err = c.founder.Change(t.Context(), "log", "backup", "--with-keys", backup)
 	must(t, err)
 	c.machines[0].Agent.Stop()
 	c.machines[1].Agent.Kill()

@@ -59,7 +59,7 @@ func TestPolicyDoesNotWaitForTheDisk(t *testing.T) {
 			heal := sync.OnceValue(func() error { return c.disk(sick, false) })
 			defer heal()
 			w.Eventually("an append", func(ctx context.Context) error { // a leader must be replaced first
-				_, err := admin.Varve(ctx, "namespace", "apply", "first")
+				_, err := admin.Change(ctx, "namespace", "apply", "first")
 				return err
 			})
 			w.policy(admin, "api", `{"endpointSelector": {"matchLabels": {"app": "api"}}, "ingress": [{"fromEntities": ["host"]}]}`)
@@ -92,7 +92,7 @@ func TestApplyNamesNodesThatAreBehind(t *testing.T) {
 	w.Must(n2.Pause(true))
 	defer n2.Pause(false)
 	file := w.File("web.yaml", fmt.Sprintf(policy, "web"))
-	if out := w.Varve(w.nodes[0], "policy", "apply", file); !strings.Contains(out, "node n2: may not enforce it yet") {
-		t.Errorf("policy apply printed %q", out)
+	if out, code := w.exitOf(w.nodes[0], "policy", "apply", file); code != 4 || !strings.Contains(out, "Node n2 may not enforce it yet") {
+		t.Errorf("policy apply exits with %d: %s", code, out)
 	}
 }

@@ -61,7 +61,7 @@ func (w *testCluster) handOver(original, clone *testcluster.Machine) {
 	original.Agent.Kill()
 	w.nodes[slices.Index(w.nodes, original)] = clone
 	testwait.Within(w, 3*time.Minute+patience, "an append at the clone", func(ctx context.Context) error {
-		_, err := clone.Varve(ctx, "namespace", "apply", "continued")
+		_, err := clone.Change(ctx, "namespace", "apply", "continued")
 		return err
 	})
 	w.PrintsMatch(w.nodes[0], clone.Addr.String()+":", "log", "read", "--kind", "node-joined", "-o", "json")

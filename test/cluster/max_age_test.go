@@ -53,10 +53,13 @@ func TestHistoryWithoutRecords(t *testing.T) {
 	empty(n1)
 	now := time.Now().Format(time.RFC3339Nano)
 	for _, command := range []string{
-		"status", "log verify", "audit verify", "log head", "policy get first --at " + now, "log read --since " + now,
+		"status", "log verify", "audit verify --since " + now, "log head", "policy get first --at " + now, "log read --since " + now,
 		"log export -f " + file, "log backup " + backup, "log backup " + backup,
 	} {
 		w.Varve(n1, strings.Fields(command)...)
+	}
+	if out, code := w.exitOf(n1, "audit", "verify"); code != 4 || !strings.Contains(out, "the log has deleted their events") {
+		t.Errorf("audit verify exits with %d:\n%s", code, out)
 	}
 	has(file, "first")
 	has(backup, "first")

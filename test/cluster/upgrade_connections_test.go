@@ -92,7 +92,7 @@ func (h *held) edit() {
 	file := h.File("rule.json",
 		`{"apiVersion": "cilium.io/v2", "kind": "CiliumNetworkPolicy", "metadata": {"name": "site"}, "spec": `+fmt.Sprintf(siteRule, h.edits)+"}")
 	h.Eventually("the leader knows what each node can read", func(ctx context.Context) error {
-		_, err := h.nodes[2].Varve(ctx, "policy", "apply", "-f", file)
+		_, err := h.nodes[2].Change(ctx, "policy", "apply", "-f", file)
 		return err
 	})
 	h.equal()

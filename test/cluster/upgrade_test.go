@@ -146,7 +146,7 @@ func TestUpgradeRefusesNewEvents(t *testing.T) {
 	w := olderCluster(t, older)
 	file := w.File("service.yaml", service)
 	apply := func(ctx context.Context, m *testcluster.Machine) error {
-		_, err := m.Varve(ctx, "service", "apply", "-f", file)
+		_, err := m.Change(ctx, "service", "apply", "-f", file)
 		return err
 	}
 

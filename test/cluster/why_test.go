@@ -65,11 +65,11 @@ func TestFailuresSayWhy(t *testing.T) {
 	leader = w.node(w.voters(3).GetLeader())
 	must(leader.Freeze(true))
 	w.Eventually("an append at the old leader", func(ctx context.Context) error {
-		_, err := leader.Varve(ctx, "namespace", "apply", "forwarded")
+		_, err := leader.Change(ctx, "namespace", "apply", "forwarded")
 		return err
 	})
 	w.Eventually("an answer of the new leader", func(ctx context.Context) error {
-		_, err := leader.Varve(ctx, "policy", "delete", "absent", "--ignore-not-found")
+		_, err := leader.Change(ctx, "policy", "delete", "absent", "--ignore-not-found")
 		return err
 	})
 	must(leader.Freeze(false))

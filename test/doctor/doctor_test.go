@@ -49,9 +49,19 @@ func (m machine) doctor(args ...string) map[string]doctor.Finding {
 	m.kit.Helper()
 	out, err := m.Varve(m.kit.Context(), append([]string{"doctor", "-o", "json"}, args...)...)
 	var report doctor.Report
-	exit, failed := errors.AsType[*exec.ExitError](err)
-	crashed := failed && exit.ExitCode() != 1
-	if json.Unmarshal([]byte(out), &report) != nil || report.OK == failed || crashed {
+	code := 0
+	if exit, failed := errors.AsType[*exec.ExitError](err); failed {
+		code = exit.ExitCode()
+	}
+	unreadable := json.Unmarshal([]byte(out), &report) != nil
+	want := 0
+	switch {
+	case !report.OK:
+		want = 1
+	case strings.Contains(out, "a problem may stay hidden"):
+		want = 4
+	}
+	if unreadable || code != want {
 		m.kit.Fatalf("doctor: %v\n%s", err, out)
 	}
 	found := map[string]doctor.Finding{}

@@ -27,7 +27,7 @@ func newSite(t *testing.T) *site {
 func (s *site) follows(m, voter *testcluster.Machine, name string) {
 	s.Helper()
 	s.Eventually("an append at "+voter.Name, func(ctx context.Context) error {
-		_, err := voter.Varve(ctx, "namespace", "apply", name)
+		_, err := voter.Change(ctx, "namespace", "apply", name)
 		return err
 	})
 	r, err := voter.Status(s.Context())

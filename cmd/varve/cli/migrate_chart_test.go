@@ -37,7 +37,7 @@ func TestChartAcceptsWhatMigratePrints(t *testing.T) {
 			}
 		}
 		got := varve(t, nil, string(valuesFile(set)), "migrate", "check", "--values", "-", "-o", "values")
-		if got.code > exit.No || got.stdout == "" {
+		if got.code == exit.Usage || got.code == exit.Failure || got.stdout == "" {
 			t.Fatalf("%+v", got)
 		}
 		checkPod(t, mustRender(t, chartDir, []byte(got.stdout)))

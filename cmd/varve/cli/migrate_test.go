@@ -20,6 +20,7 @@ import (
 
 	"github.com/varve-net/varve/internal/kit/cli/exit"
 	"github.com/varve-net/varve/internal/migrate"
+	"github.com/varve-net/varve/verdict/finding"
 )
 
 func checkMigration(t *testing.T, stdin string, args ...string) (report migrate.Report) {
@@ -28,7 +29,8 @@ func checkMigration(t *testing.T, stdin string, args ...string) (report migrate.
 	if err := json.Unmarshal([]byte(got.stdout), &report); err != nil {
 		t.Fatalf("%v: %+v", err, got)
 	}
-	if report.OK != (got.code == exit.Yes) || got.code > exit.No {
+	answered := slices.Contains([]int{exit.Yes, exit.No, finding.ExitUndecided}, got.code)
+	if report.OK != (got.code == exit.Yes) || !answered {
 		t.Errorf("exit code %d, with ok=%t", got.code, report.OK)
 	}
 	return report

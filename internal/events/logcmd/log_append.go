@@ -24,7 +24,6 @@ import (
 	"github.com/varve-net/varve/internal/x/input"
 	"github.com/varve-net/varve/internal/x/pbjson"
 	"github.com/varve-net/varve/log/eventpb"
-	"github.com/varve-net/varve/verdict/finding"
 )
 
 func logAppend(conn *connection.Connection, out *output.Printer) *cobra.Command {
@@ -157,7 +156,7 @@ func showVerify(out *output.Printer, v *varvev1.VerifyResponse) {
 	}
 	g.Add("Took", human.Duration(time.Duration(v.ReplayNanoseconds)))
 	switch {
-	case verified(v) && witnessflag.Report(v.Testimonies).ExitCode() != finding.ExitWell:
+	case verified(v) && report.Exit(witnessflag.Report(v.Testimonies)) != nil:
 		g.Add("Verdict", out.Colors.Bad.Sprint("NOT CONFIRMED")+": the records fit together, but the witnesses do not confirm them")
 	case verified(v):
 		g.Add("Verdict", out.Colors.Good.Sprint("intact"))

@@ -1,6 +1,7 @@
 package logcmd
 
 import (
+	"cmp"
 	"io"
 
 	"connectrpc.com/connect"
@@ -13,6 +14,7 @@ import (
 	"github.com/varve-net/varve/internal/kit/cli/connection"
 	"github.com/varve-net/varve/internal/kit/cli/exit"
 	"github.com/varve-net/varve/internal/kit/cli/output"
+	"github.com/varve-net/varve/internal/kit/cli/report"
 	"github.com/varve-net/varve/internal/x/input"
 	"github.com/varve-net/varve/internal/x/pbjson"
 )
@@ -68,13 +70,16 @@ missing. docs/log/sql.md has the columns and queries.`,
 			if err != nil {
 				return err
 			}
-			if calls.CatchUpWithLeader(cmd.Context(), c) {
+			mayBeOld := calls.CatchUpWithLeader(cmd.Context(), c)
+			if mayBeOld {
 				calls.WarnMayBeOld(out, "export")
 			}
 			if format == exportParquet {
-				return exportTables(cmd.Context(), c, out, req, file, force)
+				err = exportTables(cmd.Context(), c, out, req, file, force)
+			} else {
+				err = out.WriteFile(file, force, func(w io.Writer) error { return export(c, cmd, req, format, w) })
 			}
-			return out.WriteFile(file, force, func(w io.Writer) error { return export(c, cmd, req, format, w) })
+			return cmp.Or(err, report.Exit(calls.CopyReport(mayBeOld)))
 		},
 	}
 	cmd.Flags().StringVarP(&file, "file", "f", "", "file to write, or folder for parquet (default standard output)")

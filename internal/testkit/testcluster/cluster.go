@@ -4,6 +4,7 @@ package testcluster
 
 import (
 	"errors"
+	"sync/atomic"
 
 	"github.com/varve-net/varve/internal/demo"
 )
@@ -28,6 +29,8 @@ type Machine struct {
 	number  int  // the first machine has 1
 	routed  bool // see Route
 	ownDisk bool // see OwnDisk
+
+	disturbed atomic.Bool // see wasDisturbed
 }
 
 // New makes a switch without machines. dir is for the files of all machines.

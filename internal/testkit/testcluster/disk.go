@@ -41,6 +41,7 @@ func (m *Machine) OwnDisk(ctx context.Context) error {
 
 // Freeze has whoever writes to the machine's own disk wait, or lets them go on.
 func (m *Machine) Freeze(still bool) error {
+	m.disturbed.Store(true)
 	if still {
 		return run(exec.Command("fsfreeze", "--freeze", m.State()))
 	}
@@ -49,6 +50,7 @@ func (m *Machine) Freeze(still bool) error {
 
 // Fill takes the space of the machine's own disk, except for a number of bytes.
 func (m *Machine) Fill(except int64) error {
+	m.disturbed.Store(true)
 	var disk unix.Statfs_t
 	if err := unix.Statfs(m.State(), &disk); err != nil {
 		return err

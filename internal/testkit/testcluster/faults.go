@@ -84,6 +84,7 @@ func (m *Machine) LoseNone() error {
 }
 
 func (m *Machine) firewall(change func(*nftables.Conn)) error {
+	m.disturbed.Store(true)
 	ns, err := os.Open(m.cluster.Switch().Path())
 	if err != nil {
 		return err
@@ -102,6 +103,7 @@ func (m *Machine) firewall(change func(*nftables.Conn)) error {
 
 // Pause stops the agent's process with SIGSTOP, or continues it with SIGCONT.
 func (m *Machine) Pause(still bool) error {
+	m.disturbed.Store(true)
 	if still {
 		return m.Agent.Cmd.Process.Signal(syscall.SIGSTOP)
 	}

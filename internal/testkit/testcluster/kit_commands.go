@@ -9,9 +9,10 @@ import (
 )
 
 // Varve runs a command on a machine, and returns its output. For a command that may fail, use the machine's Varve.
+// It accepts the exit code 4 only as [Machine.Change] does.
 func (k *Kit) Varve(m *Machine, args ...string) string {
 	k.Helper()
-	out, err := m.Varve(k.lasting(), args...)
+	out, err := m.Change(k.lasting(), args...)
 	k.Must(err)
 	return out
 }

@@ -11,6 +11,7 @@ import (
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/internal/kit/cli/output"
 	"github.com/varve-net/varve/log"
+	"github.com/varve-net/varve/verdict/finding"
 )
 
 // Saved is the result of a command that has copied the log or the state.
@@ -53,4 +54,12 @@ func (s Saved) Print(out *output.Printer, what, text string) error {
 func WarnMayBeOld(out *output.Printer, what string) {
 	out.Warn("this " + what + " may be old: the node could not catch up with a leader; " +
 		"see `varve cluster status`, and repeat the command at a node that has one")
+}
+
+// CopyReport returns the report of a copy. [WarnMayBeOld] has explained its gap.
+func CopyReport(mayBeOld bool) (r finding.Report) {
+	if mayBeOld {
+		r.Add(finding.Gap{Kind: finding.StaleLog})
+	}
+	return r
 }
