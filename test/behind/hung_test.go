@@ -126,7 +126,7 @@ func TestCommandsSurviveAChangeOfLeader(t *testing.T) {
 			running.Go(func() {
 				for i := 0; ctx.Err() == nil; i++ {
 					words := w.words(strings.ReplaceAll(line, "NUMBER", fmt.Sprint(m.Name, "-", i)))
-					if _, err := m.Varve(t.Context(), words...); err != nil {
+					if _, err := m.Change(t.Context(), words...); err != nil {
 						t.Errorf("%s: %v", m.Name, err)
 					}
 					time.Sleep(500 * time.Millisecond)

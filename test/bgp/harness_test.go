@@ -85,7 +85,7 @@ func (w *routedCluster) wantOutput(run func(context.Context) (string, error), te
 // wantSays waits until a command of varve prints some texts.
 func (w *routedCluster) wantSays(m *testcluster.Machine, command string, texts ...string) {
 	w.Helper()
-	w.wantOutput(func(ctx context.Context) (string, error) { return m.Varve(ctx, strings.Fields(command)...) }, texts...)
+	w.wantOutput(func(ctx context.Context) (string, error) { return m.Change(ctx, strings.Fields(command)...) }, texts...)
 }
 
 func (w *routedCluster) sh(ns *netns.NS, format string, args ...any) {
@@ -115,7 +115,7 @@ func (w *routedCluster) nameOf(a netip.Addr) string {
 // untilDone repeats a command until it works, since a busy machine may cause an election.
 func (w *routedCluster) untilDone(m *testcluster.Machine, args ...string) (out string) {
 	w.Helper()
-	w.Eventually(strings.Join(args, " "), func(ctx context.Context) (err error) { out, err = m.Varve(ctx, args...); return err })
+	w.Eventually(strings.Join(args, " "), func(ctx context.Context) (err error) { out, err = m.Change(ctx, args...); return err })
 	return out
 }
 

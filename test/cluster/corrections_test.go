@@ -14,7 +14,7 @@ import (
 
 // corrections returns the corrections that a machine shows as enabled.
 func corrections(ctx context.Context, m *testcluster.Machine, args ...string) ([]fsm.Correction, error) {
-	out, err := m.Varve(ctx, append([]string{"cluster", "corrections"}, args...)...)
+	out, err := m.Change(ctx, append([]string{"cluster", "corrections"}, args...)...)
 	var enabled []fsm.Correction
 	for line := range strings.Lines(out) {
 		for _, x := range fsm.Corrections() {

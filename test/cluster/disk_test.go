@@ -92,7 +92,7 @@ func TestApplyNamesNodesThatAreBehind(t *testing.T) {
 	w.Must(n2.Pause(true))
 	defer n2.Pause(false)
 	file := w.File("web.yaml", fmt.Sprintf(policy, "web"))
-	if out, code := w.exitOf(w.nodes[0], "policy", "apply", file); code != 4 || !strings.Contains(out, "Node n2 may not enforce it yet") {
+	if out, code := w.exitOf(w.nodes[0], "policy", "apply", file); code != 4 || !strings.Contains(out, "node n2 may not enforce it yet") {
 		t.Errorf("policy apply exits with %d: %s", code, out)
 	}
 }

@@ -41,7 +41,7 @@ func TestEachObjectHasOneHistory(t *testing.T) {
 		for i := range 2 {
 			m, command := w.nodes[r.IntN(3)], w.randomChange(r, names, 1+2*step+i, head)
 			running.Go(func() {
-				_, err := m.Varve(t.Context(), command...)
+				_, err := m.Change(t.Context(), command...)
 				mu.Lock()
 				defer mu.Unlock()
 				if err == nil { // a conflict or a crash is fine

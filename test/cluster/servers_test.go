@@ -2,9 +2,12 @@ package cluster
 
 import (
 	"context"
+	"encoding/json"
+	"errors"
 	"fmt"
+	"os/exec"
 	"path/filepath"
-	"regexp"
+	"reflect"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -82,7 +85,6 @@ func TestSeveralServers(t *testing.T) {
 // Another node has missed the first attempt, and gets the repeat as soon as it runs again.
 func (w *threeServers) repeatsGetTheFirstAnswer() {
 	n1, n3 := w.nodes[0], w.nodes[2]
-	behind := regexp.MustCompile(`"behind": \[[^]]*]`) // the first answer names the paused node
 	services := w.File("services.yaml",
 		`{apiVersion: v1, kind: Service, metadata: {name: again}, spec: {selector: {app: web}, ports: [{port: 80}]}}
 ---
@@ -94,10 +96,11 @@ func (w *threeServers) repeatsGetTheFirstAnswer() {
 		line += fmt.Sprintf(" -o json --request-id auto-%d", i)
 		w.Must(n3.Pause(true))
 		first, err := w.at(line, n1)
-		w.Must(err, n3.Pause(false))
+		w.wantUnconfirmed(n3, first, err)
+		w.Must(n3.Pause(false))
 		second, err := w.at(line, n3)
 		w.Must(err)
-		if behind.ReplaceAllString(first, "") != behind.ReplaceAllString(second, "") {
+		if !reflect.DeepEqual(w.withoutGaps(first), w.withoutGaps(second)) {
 			w.Errorf("varve %s: first\n%s\nthen\n%s", line, first, second)
 		}
 		w.voters(3)
@@ -105,6 +108,24 @@ func (w *threeServers) repeatsGetTheFirstAnswer() {
 	w.wantEvents("policy/cnp/default/again", 2)
 	w.wantEvents("namespace/again", 1)
 	w.wantEvents("service/default/again", 2)
+}
+
+// wantUnconfirmed checks that a change has ended with the exit code 4, because of a node.
+func (w *threeServers) wantUnconfirmed(m *testcluster.Machine, out string, err error) {
+	w.Helper()
+	ended, ok := errors.AsType[*exec.ExitError](err)
+	if !ok || ended.ExitCode() != 4 || !strings.Contains(out, "varve node remove "+m.Name) {
+		w.Errorf("want the exit code 4, because of %s: %v\n%s", m.Name, err, out)
+	}
+}
+
+// withoutGaps decodes the JSON of a change, without the nodes that have not confirmed it.
+func (w *threeServers) withoutGaps(out string) (fields map[string]any) {
+	w.Helper()
+	w.Must(json.Unmarshal([]byte(out), &fields))
+	delete(fields, "behind")
+	delete(fields, "doubts")
+	return fields
 }
 
 func (w *threeServers) missingObjectsLeaveNoEvent() {
@@ -176,7 +197,11 @@ func (w *threeServers) isSkippedWhileBroken() {
 	for name, broken := range map[string]func(bool) error{"stopped": n1.Pause, "cut-off": cutOff, "unplugged": unplugged} {
 		w.Must(broken(true))
 		w.says("token create", skipped(n1))
-		w.says("namespace apply "+name, skipped(n1))
+		out, err := w.at("namespace apply "+name, w.nodes...)
+		w.wantUnconfirmed(n1, out, err)
+		if !strings.Contains(out, skipped(n1)) {
+			w.Errorf("the apply has not skipped n1:\n%s", out)
+		}
 		w.says("namespace list", skipped(n1), name)
 		w.wantEvents("namespace/"+name, 1)
 		w.Must(broken(false))

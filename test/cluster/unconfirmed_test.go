@@ -17,9 +17,10 @@ func TestUnconfirmedChangesAreUndecided(t *testing.T) {
 	w.Connect(n1, "default/web", "web")
 	snapshot := filepath.Join(t.TempDir(), "snapshot")
 	w.Varve(n1, "snapshot", "save", "-f", snapshot)
+	const service = "{apiVersion: v1, kind: Service, metadata: {name: web}, spec: {selector: {app: web}, ports: [{port: 80}]}}"
 	files := strings.NewReplacer(
 		"POLICY", w.File("web.yaml", fmt.Sprintf(policy, "web")),
-		"SERVICE", w.File("service.yaml", "{apiVersion: v1, kind: Service, metadata: {name: web}, spec: {ports: [{port: 80}]}}"),
+		"SERVICE", w.File("service.yaml", service),
 		"SNAPSHOT", snapshot,
 	)
 	run := func(command string) (string, int) {

@@ -217,7 +217,7 @@ func TestAVerdictDoubtsANodeThatIsBehind(t *testing.T) {
 	n2.Agent.Kill()
 	closed := w.File("closed.yaml", "{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: db}, "+
 		"spec: {podSelector: {matchLabels: {app: db}}}}")
-	if out, code := w.exitOf(n1, "apply", "--wait", closed); code != 4 || !strings.Contains(out, "Node n2 may not enforce it yet") {
+	if out, code := w.exitOf(n1, "apply", "--wait", closed); code != 4 || !strings.Contains(out, "node n2 may not enforce it yet") {
 		t.Errorf("apply exits with %d:\n%s", code, out)
 	}
 	for _, command := range []string{"policy verdict", "audit why", "audit bisect"} {

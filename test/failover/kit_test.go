@@ -88,7 +88,7 @@ func (s *site) unlessStalled(step func() error) error {
 func (s *site) varveAt(m machine, args ...string) (out string) {
 	s.Helper()
 	s.Must(s.unlessStalled(func() (err error) {
-		out, err = m.Varve(s.Context(), args...)
+		out, err = m.Change(s.Context(), args...)
 		return err
 	}))
 	return out

@@ -11,10 +11,8 @@ import (
 	"github.com/varve-net/varve/verdict/finding"
 )
 
-var (
-	unconfirmedInText = regexp.MustCompile(`Node (\S+) may not enforce it yet`)
-	unconfirmedInJSON = regexp.MustCompile("varve node remove ([^`]+)`")
-)
+// unconfirmedNode finds a node that has not confirmed a change, in text and in JSON.
+var unconfirmedNode = regexp.MustCompile("varve node remove ([^`]+)`")
 
 // Change runs a command that changes or copies the cluster's state. The exit code 4 is no error if the test has caused it:
 // it has disturbed this machine, or each node that has not confirmed the change.
@@ -32,7 +30,7 @@ func (m *Machine) explains(out string) bool {
 	if strings.Contains(out, "may be old") {
 		return slices.ContainsFunc(m.cluster.machines, (*Machine).wasDisturbed)
 	}
-	named := append(unconfirmedInText.FindAllStringSubmatch(out, -1), unconfirmedInJSON.FindAllStringSubmatch(out, -1)...)
+	named := unconfirmedNode.FindAllStringSubmatch(out, -1)
 	isUnexplained := func(match []string) bool { return !m.wasDisturbed() && m.cluster.isUndisturbed(match[1]) }
 	return len(named) > 0 && !slices.ContainsFunc(named, isUnexplained)
 }
