@@ -34,7 +34,7 @@ func TestUnconfirmedChangesAreUndecided(t *testing.T) {
 		"policy apply POLICY", "policy apply --wait POLICY", "policy delete -f POLICY", "apply POLICY", "apply --wait POLICY",
 		"service apply SERVICE", "service export web", "service export web --withdraw", "service delete web",
 		"namespace apply shop", "endpoint label web a=b", "log revert", "snapshot restore --all SNAPSHOT",
-		"snapshot restore --at now", "encrypt rotate",
+		"snapshot restore --at now", "node add-range n1",
 	}
 	wantAll := func(want int) {
 		t.Helper()

@@ -27,8 +27,8 @@ func TestDiffWithPruneCountsObjectsMadeByHand(t *testing.T) {
 func TestMigrateCheckIsUndecidedAboutUncheckedLines(t *testing.T) {
 	t.Parallel()
 	for values, want := range map[string]int{
-		"noSuchValue: true": finding.ExitUndecided,
-		"{noSuchValue: true, egressGateway: {enabled: true}}": exit.No,
+		"noSuchValue: true":                      finding.ExitUndecided,
+		"{noSuchValue: true, ipam: {mode: eni}}": exit.No,
 	} {
 		if got := varve(t, nil, values, "migrate", "check", "--values", "-"); got.code != want {
 			t.Errorf("%s: got %+v, want exit code %d", values, got, want)

@@ -134,8 +134,8 @@ func TestMigrateExitCodes(t *testing.T) {
 		{"", nil, exit.Usage, "nothing to check"},
 		{"", []string{"--values", "testdata/none.yaml"}, exit.Usage, "none.yaml"},
 		{"", []string{"--values", "testdata"}, exit.Usage, "is a folder"},
-		{"a: [", []string{"--values", "-"}, exit.No, "not YAML"},
-		{"- a", []string{"--values", "-"}, exit.No, "must be a mapping"},
+		{"a: [", []string{"--values", "-"}, finding.ExitUndecided, "not YAML"},
+		{"- a", []string{"--values", "-"}, finding.ExitUndecided, "must be a mapping"},
 		{"", []string{"--values", "-"}, exit.Yes, "mode: cluster-pool"},
 		{"", []string{"--kubeconfig", kubeconfigFor(t, closed.URL)}, exit.Failure, "connection refused"},
 	} {

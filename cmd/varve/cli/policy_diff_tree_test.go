@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/varve-net/varve/internal/kit/cli/exit"
+	"github.com/varve-net/varve/verdict/finding"
 )
 
 const (
@@ -168,9 +169,9 @@ func TestCommandsReadTreesAlike(t *testing.T) {
 	})
 	writeFiles(t, dir, tree)
 	writeFiles(t, charts, map[string]string{"shop/cache.yaml": ""})
-	for _, command := range []string{"policy validate --offline -R", "migrate check"} {
+	for command, want := range map[string]int{"policy validate --offline -R": exit.No, "migrate check": finding.ExitUndecided} {
 		args := append(strings.Fields(command), dir)
-		if got := varve(t, nil, "", args...); got.code != exit.No || !strings.Contains(got.stdout, "OFFICE") ||
+		if got := varve(t, nil, "", args...); got.code != want || !strings.Contains(got.stdout, "OFFICE") ||
 			!strings.Contains(got.stdout, "its chart is not rendered") {
 			t.Errorf("%s: %+v", command, got)
 		}
