@@ -24,6 +24,7 @@ import (
 	"github.com/varve-net/varve/internal/x/input"
 	"github.com/varve-net/varve/internal/x/pbjson"
 	"github.com/varve-net/varve/log/eventpb"
+	"github.com/varve-net/varve/verdict/finding"
 )
 
 func logAppend(conn *connection.Connection, out *output.Printer) *cobra.Command {
@@ -156,7 +157,7 @@ func showVerify(out *output.Printer, v *varvev1.VerifyResponse) {
 	}
 	g.Add("Took", human.Duration(time.Duration(v.ReplayNanoseconds)))
 	switch {
-	case verified(v) && report.Exit(witnessflag.Report(v.Testimonies)) != nil:
+	case verified(v) && witnessflag.Report(v.Testimonies).ExitCode() != finding.ExitWell:
 		g.Add("Verdict", out.Colors.Bad.Sprint("NOT CONFIRMED")+": the records fit together, but the witnesses do not confirm them")
 	case verified(v):
 		g.Add("Verdict", out.Colors.Good.Sprint("intact"))
