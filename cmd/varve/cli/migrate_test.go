@@ -20,6 +20,7 @@ import (
 
 	"github.com/varve-net/varve/internal/kit/cli/exit"
 	"github.com/varve-net/varve/internal/migrate"
+	"github.com/varve-net/varve/verdict/finding"
 )
 
 func checkMigration(t *testing.T, stdin string, args ...string) (report migrate.Report) {
@@ -28,7 +29,8 @@ func checkMigration(t *testing.T, stdin string, args ...string) (report migrate.
 	if err := json.Unmarshal([]byte(got.stdout), &report); err != nil {
 		t.Fatalf("%v: %+v", err, got)
 	}
-	if report.OK != (got.code == exit.Yes) || got.code > exit.No {
+	answered := slices.Contains([]int{exit.Yes, exit.No, finding.ExitUndecided}, got.code)
+	if report.OK != (got.code == exit.Yes) || !answered {
 		t.Errorf("exit code %d, with ok=%t", got.code, report.OK)
 	}
 	return report
@@ -132,8 +134,8 @@ func TestMigrateExitCodes(t *testing.T) {
 		{"", nil, exit.Usage, "nothing to check"},
 		{"", []string{"--values", "testdata/none.yaml"}, exit.Usage, "none.yaml"},
 		{"", []string{"--values", "testdata"}, exit.Usage, "is a folder"},
-		{"a: [", []string{"--values", "-"}, exit.No, "not YAML"},
-		{"- a", []string{"--values", "-"}, exit.No, "must be a mapping"},
+		{"a: [", []string{"--values", "-"}, finding.ExitUndecided, "not YAML"},
+		{"- a", []string{"--values", "-"}, finding.ExitUndecided, "must be a mapping"},
 		{"", []string{"--values", "-"}, exit.Yes, "mode: cluster-pool"},
 		{"", []string{"--kubeconfig", kubeconfigFor(t, closed.URL)}, exit.Failure, "connection refused"},
 	} {
