@@ -7,23 +7,22 @@ import (
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/audit/trial"
 	"github.com/varve-net/varve/internal/restore"
-	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/verdict/finding"
 )
 
-// addLines gives an event the lines that it has changed, as a unified diff, and says if it has added its object.
+// addLines gives an event the lines that it has changed, as a unified diff, and says in Act what it has changed.
 func (e *Event) addLines(changes []*trial.Change) {
 	var diff strings.Builder
+	var details []string
 	for _, c := range changes {
 		if c.Revision != e.Revision {
 			continue
 		}
+		details = append(details, e.detailsOf(c)...)
 		for _, x := range c.Objects { // they lead back
 			diff.WriteString(restore.DiffObject(x.Object().Stream, x.To, x.From))
 			if x.To == nil && x.Object().Stream == e.Stream {
-				act := finding.ActOf(e.Kind.String(), e.Stream)
-				act.Kind = finding.Added
-				e.Act = finding.Text(act)
+				e.act = finding.Text(finding.Act{Kind: finding.Added, Object: finding.ActOf("", e.Stream).Object})
 			}
 		}
 		if c.Pod != nil {
@@ -37,6 +36,7 @@ func (e *Event) addLines(changes []*trial.Change) {
 		}
 	}
 	e.Diff = diff.String()
+	e.setAct(details)
 }
 
 // addFlipLines is [Event.addLines] for the event of an answer's flip, unless that states a fact.
@@ -50,16 +50,13 @@ func (a *Auditor) addFlipLines(ctx context.Context, w *Why, view fsm.View, in *i
 			}
 		}
 	}
-	changesPod := e.Kind == log.KindEndpointUpdated || e.Kind == log.KindWorkloadSet
-	relabels := changesPod || e.Kind == log.KindPolicyConfigured || changesNode(e.Kind)
-	if !e.Kept || (!relabels && restore.WhyNot(e.Kind) != "") {
+	if !e.Kept || (!changesObject(e.Kind) && !changesNode(e.Kind)) {
 		return nil
 	}
 	d, err := a.newDiagnoser(ctx, w.Query, view, w.Flip, in)
 	if err != nil {
 		return err
 	}
-	d.read(e.Revision-1, e.Revision)
-	e.addLines(d.changes)
+	e.addLines(d.read(e.Revision-1, e.Revision))
 	return d.err
 }

@@ -35,6 +35,7 @@ type diagnoser struct {
 	flip  *Flip
 	in    *inquiry // nil: there is no evidence
 	keep  *recordFilter
+	ends  *traits
 	whole fsm.View
 	now   fsm.View // an excerpt of whole
 
@@ -51,7 +52,7 @@ type diagnoser struct {
 	// keepsLater says that undoing takes back only the changed fields of objects, as `varve log revert --keep-later` does.
 	keepsLater bool
 
-	changes []*trial.Change // the newest first
+	changes []*trial.Change // the newest first, with runs of harmless edits
 	seen    map[string]log.Revision
 	names   lookedUp
 	// searched is as in nameFinder, and readFrom the revision after which all records were read.
@@ -103,7 +104,8 @@ func (a *Auditor) newDiagnoser(ctx context.Context, q Query, view fsm.View, flip
 		seen:    map[string]log.Revision{},
 		names:   lookedUp{},
 	}
-	d.oldest = a.Past.Oldest()
+	d.oldest, d.ends = a.Past.Oldest(), newTraits(q, keep)
+	d.ends.addAll(now)
 	answer, err := d.ask(now)(q)
 	if err == nil && answer.Service != nil {
 		x, exists := now.Service(answer.Service.Ref)
@@ -120,17 +122,14 @@ func (a *Auditor) newDiagnoser(ctx context.Context, q Query, view fsm.View, flip
 func (d *diagnoser) walk() ([]*trial.Change, *Diagnosis) {
 	var state *trial.State
 	idle := map[*trial.Change]bool{}  // undoing them changes nothing
-	aside := map[*trial.Change]bool{} // or only policies that select no party
+	aside := map[*trial.Change]bool{} // or only rules that concern no party
 	at := d.now.Revision()            // the changes after it are read
 	oldest := d.oldest
-	var done int     // how many changes are undone
-	var tried int    // how many states were evaluated
-	var untried bool // a change that may matter was undone since the last evaluation
+	var read []*trial.Change // without runs
 	hasMore := func() bool { return at > oldest || state == nil }
 	for span := d.firstSpan(); hasMore() && !d.workedAfter(at) && d.err == nil; span *= spanGrowth {
 		// Read the next span. It begins with a whole group of changes.
 		from := at - min(at, span)
-		names := len(d.names)
 		if d.flip != nil && state == nil && d.flip.Before == Allowed {
 			from = min(from, max(d.flip.Revision, 1)-1)
 		}
@@ -139,17 +138,17 @@ func (d *diagnoser) walk() ([]*trial.Change, *Diagnosis) {
 			from = d.Past.Near(from)
 		}
 		from = min(from, d.groupStart(from+1)-1)
-		d.read(from, at)
+		read = append(read, d.read(from, at)...)
 		at = from
-		// Newly found DNS names can change the earlier results, so the undoing begins again.
-		if state == nil || len(d.names) > names {
-			state, done = trial.New(d.now), 0
-			if d.works(state, d.q, d.keep) {
-				return nil, d.nothingToUndo()
-			}
+		// Newly found labels and DNS names can change the earlier results, so the undoing begins again.
+		d.changes, state = trial.JoinRuns(read, d.ends.essence), trial.New(d.now)
+		if d.works(state, d.q, d.keep) {
+			return nil, d.nothingToUndo()
 		}
 		// Undo the changes one by one, and evaluate the connection after each group.
-		for ; done < len(d.changes) && d.err == nil && !d.workedAfter(d.changes[done].Revision); done++ {
+		tried := 0       // how many states were evaluated
+		untried := false // a change that may matter was undone since the last evaluation
+		for done := 0; done < len(d.changes) && d.err == nil && !d.workedAfter(d.changes[done].Revision); done++ {
 			c, was := d.changes[done], state.View()
 			if state.Undo(c) != nil { // the log would refuse it, too
 				d.changes = slices.Delete(d.changes, done, done+1)
@@ -157,7 +156,7 @@ func (d *diagnoser) walk() ([]*trial.Change, *Diagnosis) {
 				continue
 			}
 			idle[c] = was.Revision() == state.View().Revision()
-			aside[c] = idle[c] || !d.mayMatter(c, was, state.View())
+			aside[c] = idle[c] || c.Harmless || !d.mayMatter(c, was, state.View())
 			untried = untried || !aside[c]
 			insideGroup := done+1 < len(d.changes) && d.changes[done+1].TimeNS == c.TimeNS // that is no state of the network
 			if !untried || insideGroup {
@@ -239,23 +238,28 @@ func (d *diagnoser) mayMatter(c *trial.Change, was, is fsm.View) bool {
 	})
 }
 
-// read adds the changes after one revision and up to another, and the names that the client has looked up.
-func (d *diagnoser) read(after, until log.Revision) {
+// read returns the changes after one revision and up to another, the newest first. It notes the traits of the ends, and
+// the names that the client has looked up.
+func (d *diagnoser) read(after, until log.Revision) []*trial.Change {
 	view, err := d.Past.View(d.ctx, after)
 	d.err = cmp.Or(d.err, err)
 	if d.err != nil {
-		return
+		return nil
 	}
 	excerpt := d.keep.excerpt(view)
 	names := newNameFinder(d.q, d.now, excerpt.View(), nil)
 	h := trial.NewHistory(excerpt, d.keep.hasObject)
+	d.ends.addAll(h.View())
 	if after < until {
 		d.err = d.readConcerning(d.ctx, after+1, until, func(r log.Record) error {
 			switch {
 			case bytes.HasPrefix(log.PeekStream(r.Event), []byte(dnsStreams)):
 				return names.add(&r)
 			case d.keep.matches(&r):
-				return h.Add(new(r)) // a copy, so that skipped records need no memory
+				was := h.View()
+				err := h.Add(new(r)) // a copy, so that skipped records need no memory
+				d.ends.follow(was, h.View())
+				return err
 			}
 			return nil
 		})
@@ -274,10 +278,10 @@ func (d *diagnoser) read(after, until log.Revision) {
 		return slices.ContainsFunc(c.Objects, addsDNS)
 	})
 	slices.Reverse(h.Changes)
-	d.changes = append(d.changes, h.Changes...)
 	maps.Copy(d.seen, h.Seen)
 	maps.Copy(names.found, d.names) // later responses count
 	d.names, d.searched, d.readFrom = names.found, cmp.Or(d.searched, names.searched), after
+	return h.Changes
 }
 
 // undo returns the state without some changes; nil if the log would refuse it.
@@ -308,6 +312,7 @@ func (d *diagnoser) works(state *trial.State, q Query, keep *recordFilter) bool 
 	if err != nil || d.err != nil {
 		return false
 	}
+	d.evaluations.Add(1)
 	ask := d.ask(view)
 	works, err := d.names.works(q, ask)
 	if works && (d.toService || d.avoidsServers) {

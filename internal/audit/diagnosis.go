@@ -11,6 +11,7 @@ import (
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/fsm/recorded"
 	"github.com/varve-net/varve/internal/audit/trial"
+	"github.com/varve-net/varve/internal/restore"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/verdict"
 	"github.com/varve-net/varve/verdict/finding"
@@ -99,9 +100,9 @@ func (d *diagnoser) diagnose() *Diagnosis {
 	if !d.helps(undone) { // exactly what the commands will do
 		return newDiagnosis(FindingUnknown, finding.Gap{Kind: finding.WholeObjects})
 	}
-	causes := trial.Fewest(d.ctx, undone, d.helps)
+	causes := trial.Causes(d.ctx, &undone, &d.changes, d.helps)
 	first, last := causes[len(causes)-1], causes[0]
-	revisions := revisionsOf(causes)
+	revisions := trial.Revisions(causes)
 	worksWithout := finding.Tried{Kind: finding.WorksWithout, Revisions: revisions}
 	out = newDiagnosis(FindingBroken, worksWithout)
 	workedAtFlip := flip != nil && flip.Before == Allowed
@@ -118,7 +119,7 @@ func (d *diagnoser) diagnose() *Diagnosis {
 		out = newDiagnosis(FindingNeverWorked, finding.NeverWorked, worksWithout)
 		out.add(finding.MayOpenMore)
 	}
-	undone = d.withOtherNodes(trial.WithReplicas(d.guiltyPart(causes, undone), all, d.whole))
+	undone = d.withOtherNodes(trial.WithReplicas(d.guiltyPart(causes, undone), d.changes, d.whole))
 	d.describe(out, causes, undone)
 	d.addCommands(out, undone)
 	return out
@@ -162,8 +163,12 @@ func (d *diagnoser) helpsAllPods(changes []*trial.Change) bool {
 // describe adds the events.
 func (d *diagnoser) describe(out *Diagnosis, causes, undone []*trial.Change) {
 	out.Names = slices.Sorted(maps.Keys(d.names))
-	needed := revisionsOf(causes)
-	for _, revision := range revisionsOf(undone) {
+	needed := trial.Revisions(causes)
+	revisions := trial.Revisions(undone)
+	if tooManyToRevert(undone) {
+		revisions = needed
+	}
+	for _, revision := range revisions {
 		switch e := d.eventAt(revision); {
 		case !slices.Contains(needed, revision):
 			out.AlsoUndone = append(out.AlsoUndone, e)
@@ -179,6 +184,11 @@ func (d *diagnoser) describe(out *Diagnosis, causes, undone []*trial.Change) {
 
 // addCommands adds the commands that undo some changes, unless they would not repair all that was asked about.
 func (d *diagnoser) addCommands(out *Diagnosis, undone []*trial.Change) {
+	if tooManyToRevert(undone) {
+		const format = "it would have %d revisions, and the limit is %d"
+		out.add(finding.RevertRefused{Detail: fmt.Sprintf(format, len(trial.Revisions(undone)), restore.MaxReverted)})
+		return
+	}
 	refusal, err := trial.Refusal(d.whole, undone)
 	d.err = cmp.Or(d.err, err)
 	if refusal != "" {
@@ -223,6 +233,10 @@ func (d *diagnoser) addCommands(out *Diagnosis, undone []*trial.Change) {
 	}
 }
 
+func tooManyToRevert(changes []*trial.Change) bool {
+	return len(trial.Revisions(changes)) > restore.MaxReverted
+}
+
 // withholdCommands moves commands into the findings, since they repair nothing by themselves.
 func (d *Diagnosis) withholdCommands() {
 	for _, command := range append([]string{d.Revert}, d.Relabel...) {
@@ -235,7 +249,7 @@ func (d *Diagnosis) withholdCommands() {
 
 // revertCommand returns the command that undoes some changes of objects, and no others.
 func (d *diagnoser) revertCommand(changes []*trial.Change) string {
-	revisions := revisionsOf(changes)
+	revisions := trial.Revisions(changes)
 	if len(revisions) == 0 {
 		return ""
 	}
@@ -260,14 +274,6 @@ func (d *diagnoser) revertCommand(changes []*trial.Change) string {
 	}
 	slices.Sort(streams)
 	return command + " --only " + strings.Join(slices.Compact(streams), ",")
-}
-
-func revisionsOf(changes []*trial.Change) (out []log.Revision) {
-	for _, c := range changes {
-		out = append(out, c.Revision)
-	}
-	slices.Sort(out)
-	return slices.Compact(out)
 }
 
 // blame sets the cause of a flip.

@@ -36,14 +36,15 @@ type Event struct {
 	Node       string // that took the request, or that reported the fact
 	Rejected   string // why it had no effect; empty: it was applied
 	Text       string // what the event says, in one line
-	Act        string // what its author has done, in a few words: "changed policy shop/db"
+	Act        string // what its author has done, in a few words: "changed namespace shop (label env prod removed)"
 	// Roles say what the event has to do with the answer. They name only what the event itself has, since teams may see them.
 	Roles []string
 	// Diff has the lines that the event has changed, as a unified diff. Only the causes and the FlipEvent of a [Why] have it.
 	Diff string
 
-	listing recorded.Listing
-	listed  *eventpb.Listed
+	act, details string // the parts of Act
+	listing      recorded.Listing
+	listed       *eventpb.Listed
 }
 
 // Event fetches a record.
@@ -65,6 +66,7 @@ func (a *Auditor) event(ctx context.Context, revision log.Revision, roles ...str
 	if err == nil && changesNode(out.Kind) && out.Rejected == "" {
 		if text := a.nodeChange(ctx, revision, payload); text != "" {
 			out.Text = text + spanText(payload)
+			out.setAct([]string{"it" + strings.TrimPrefix(text, "node "+subjectOf(out.Stream))})
 		}
 	}
 	return out, err
@@ -86,11 +88,16 @@ func eventOf(r *log.Record) (Event, *eventpb.Event, error) {
 	if err != nil {
 		return Event{}, nil, fmt.Errorf("revision %d: %w", r.Revision, err)
 	}
-	return Event{
+	out := Event{
 		Revision: r.Revision, Kept: true, TimeNS: r.TimeNS, Kind: kind, Stream: e.Stream,
 		Actor: e.GetActor().GetName(), Node: e.GetOrigin().GetNode(), Rejected: r.Reason, Text: describe(e, kind) + spanText(e),
-		EarliestNS: e.GetEarliestUnixNs(), Act: finding.Text(actOf(e, kind)), listing: recorded.ListingOf(r.Event), listed: e.Listed,
-	}, e, nil
+		EarliestNS: e.GetEarliestUnixNs(), act: finding.Text(actOf(e, kind)), listing: recorded.ListingOf(r.Event), listed: e.Listed,
+	}
+	out.setAct(nil)
+	if statesFact(kind) {
+		out.setAct([]string{describe(e, kind)})
+	}
+	return out, e, nil
 }
 
 func actOf(e *eventpb.Event, kind log.Kind) finding.Finding {
@@ -102,6 +109,8 @@ func actOf(e *eventpb.Event, kind log.Kind) finding.Finding {
 		return finding.Applied{Set: restored.Applied.Set, Commit: commit[:min(len(commit), shortHash)]}
 	case restored.GetReverts() != 0:
 		return finding.Reverted
+	case kind == log.KindNodeLeft:
+		return finding.Act{Kind: finding.Deleted, Object: "node " + subjectOf(e.Stream)}
 	case restored != nil, kind == log.KindSnapshotRestored:
 		return finding.Restored
 	}

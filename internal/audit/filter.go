@@ -10,6 +10,7 @@ import (
 	"github.com/varve-net/varve/fsm/recorded"
 	"github.com/varve-net/varve/internal/kit/workload"
 	"github.com/varve-net/varve/log"
+	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/policy"
 )
 
@@ -41,6 +42,8 @@ type recordFilter struct {
 	named []*policy.Services
 	// credentials says that the question is about a cluster port, which tokens and certificates open.
 	credentials bool
+	// toNode says that the destination may be a node that is given by its name.
+	toNode bool
 	// noRules says that policies and backends do not matter.
 	noRules bool
 }
@@ -191,14 +194,34 @@ func (f *recordFilter) excerpt(view fsm.View) *fsm.State {
 
 // harmless reports whether a record, which has changed one View into another, has left the answer as it was. Like
 // matches, it lists what may be skipped.
-func (f *recordFilter) harmless(r *log.Record, was, is fsm.View) bool {
+func (f *recordFilter) harmless(r *log.Record, was, is fsm.View, ends *traits) bool {
 	kind, _, _ := bytes.Cut(log.PeekStream(r.Event), slash)
 	switch string(kind) {
 	case "endpoint", "namespace", "policy", "service", "backends", "checks": // the journal has all that these change
-		changes, known := is.ChangesSince(was)
-		return known && !slices.ContainsFunc(changes, func(c fsm.Change) bool { return !f.foreign(c, was) || !f.foreign(c, is) })
+	case "restore":
+		if !restoresOnlyPolicies(r) {
+			return false
+		}
+	default:
+		return false
 	}
-	return false
+	changes, known := is.ChangesSince(was)
+	return known && !slices.ContainsFunc(changes, func(c fsm.Change) bool {
+		if c.Kind == fsm.ChangePolicy && ends.keepsEssence(was, is, c.Policy()) {
+			return false
+		}
+		return !f.foreign(c, was) || !f.foreign(c, is)
+	})
+}
+
+// restoresOnlyPolicies reports whether a record is a whole apply, revert or restore that has no other objects.
+func restoresOnlyPolicies(r *log.Record) bool {
+	e, err := log.Unmarshal(r.Event)
+	restored := e.GetObjectsRestored()
+	if err != nil || restored == nil || restored.Parts > 0 {
+		return false
+	}
+	return !slices.ContainsFunc(restored.Objects, func(o *eventpb.Object) bool { return !strings.HasPrefix(o.Stream, "policy/") })
 }
 
 // foreign reports whether a row has nothing to do with the question in a View.

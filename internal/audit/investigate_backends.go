@@ -161,7 +161,7 @@ func (d *diagnoser) removeStrangers(answer *verdict.Answer) *Diagnosis {
 		Label:   key + "=" + x.Set.Selector[key],
 	})
 	// The first pod of the workload is the cause, also if another one has replaced it.
-	revisions := revisionsOf(changes)
+	revisions := trial.Revisions(changes)
 	if first := d.seen[workload.NameOf(changes[0].Pod.Ref.String())]; first > d.oldest {
 		revisions[0] = min(revisions[0], first)
 	}

@@ -169,6 +169,7 @@ func (p partyFinder) findLearned(ctx context.Context) error {
 // findServices adds the services that ever had one of the addresses, or the port as a node port.
 func (p partyFinder) findServices(ctx context.Context, q Query) error {
 	toNode, err := p.mayBeNode(ctx, q.To)
+	p.toNode = toNode
 	if err != nil || (!toNode && len(p.addrs) == 0) {
 		return err
 	}

@@ -53,4 +53,5 @@ type Auditor struct {
 
 	frontends   atomic.Pointer[frontendIndex]
 	nodeChanges atomic.Pointer[nodeChanges]
+	evaluations atomic.Int64 // of the searches and trials; tests limit their number
 }

@@ -30,6 +30,8 @@ func (a searcher) search(ctx context.Context, after, until log.Revision, endNS i
 	}
 	t := &flipSearch{searcher: a, keep: keep, state: keep.excerpt(view), verdicts: verdict.NewCache(), at: after, fn: fn}
 	t.follow()
+	t.traits = newTraits(a.q, keep)
+	t.traits.addAll(t.view)
 	now := max(view.TimeNS(), a.q.SinceNS)
 	t.before, err = t.standing(ctx, now)
 	if err != nil {
@@ -51,6 +53,7 @@ func (a searcher) search(ctx context.Context, after, until log.Revision, endNS i
 type flipSearch struct {
 	searcher
 	keep     *recordFilter
+	traits   *traits
 	state    *fsm.State
 	view     fsm.View // of state
 	verdicts *verdict.Cache
@@ -92,7 +95,9 @@ func (t *flipSearch) record(ctx context.Context, r *log.Record) error {
 		return fmt.Errorf("cannot apply a record: %w", err)
 	}
 	was := t.view
-	if t.follow(); t.keep.harmless(r, was, t.view) {
+	t.follow()
+	t.traits.follow(was, t.view)
+	if t.keep.harmless(r, was, t.view, t.traits) {
 		return nil
 	}
 	err := t.judge(ctx, Flip{Revision: r.Revision, TimeNS: r.TimeNS}, t.keep.mayAddAddress(r.Event))
@@ -202,6 +207,7 @@ func (t *flipSearch) lost(ctx context.Context, wasOpen []verdict.LearnedAddress,
 
 // standing answers the question at the present revision.
 func (t *flipSearch) standing(ctx context.Context, timeNS int64) (standing, error) {
+	t.evaluations.Add(1)
 	answer, err := t.reach(ctx, t.view, t.q, timeNS, t.verdicts.Reach)
 	if err != nil {
 		return standing{outcome: Absent}, ignoreAbsent(err)

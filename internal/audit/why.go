@@ -221,7 +221,7 @@ func (w *Why) addCauses(c causes) {
 
 // FlipEvents returns the record of a flip's cause. trigger is as [Why.Trigger].
 func (a *Auditor) FlipEvents(ctx context.Context, f *Flip) (cause, trigger *Event, err error) {
-	e, err := a.event(ctx, f.Cause())
+	e, err := a.detailedEvent(ctx, f.Cause())
 	if f.Lapsed != 0 && f.Blamed == 0 {
 		e.Text += ", which has expired since"
 	}

@@ -22,6 +22,9 @@ const (
 	PartialPrefix = restoreplan.PartialPrefix
 )
 
+// MaxReverted limits the revisions of one revert.
+const MaxReverted = maxReverted
+
 // The functions and values of [restoreplan] that other features use.
 var (
 	Changes      = restoreplan.Changes

@@ -37,7 +37,8 @@ func TestBusyCluster(t *testing.T) {
 	b.run(`answer()`)
 	b.sees("when carol added policy team-01/lockdown")
 	b.sees("when anna changed policy team-03/db") // although the client has a new pod
-	b.sees("when dave changed service team-00/cart. Service team-00/cart has no backend")
+	b.sees("when dave changed service team-00/cart (")
+	b.sees("). Service team-00/cart has no backend")
 	b.sees("when frank deleted service team-00/coupons. Service team-00/coupons was deleted")
 	b.sees("world (clients) can’t reach service team-00/shop")
 	b.sees("when erin changed service team-00/shop")

@@ -99,7 +99,8 @@ func TestWhyBeginsWithTheAnswer(t *testing.T) {
 	s := newStory(t)
 	s.allow("db", "web", 81)
 	s.want("audit why"+betweenPods, 1, "denied since ", oldWeb+" -> default/db-0:80", "Policy default/db wants port 81/TCP.",
-		"The connection goes to port 80/TCP.", "Cause: ", " changed policy default/db (revision 5).", "- - port: 80 + - port: 81",
+		"The connection goes to port 80/TCP.", "Cause: ", " changed policy default/db (ingress ports from 80/TCP to 81/TCP)",
+		"(revision 5).", "- - port: 80 + - port: 81",
 		"Undo: varve log revert 5 (", "!DIRECTION", "!apiVersion")
 	s.want("audit why -o wide"+betweenPods, 1, "denied", "The ingress policy of default/db-0", "by revision 5, ", ", by ",
 		"- - port: 80 + - port: 81", "To undo that change: varve log revert 5", "DIRECTION", "REVISION")

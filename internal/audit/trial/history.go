@@ -97,7 +97,28 @@ func (h *History) Add(r *log.Record) error {
 // keptViews limits the changes that keep their excerpts, since each one holds memory.
 const keptViews = 2000
 
+// View returns the excerpt after the last record.
+func (h *History) View() fsm.View { return h.view }
+
+// PolicyIn returns a policy of a View, or nil.
+func PolicyIn(view fsm.View, ref policy.Ref) *policy.Policy {
+	if p, ok := view.Policy(ref); ok {
+		return p.Policy
+	}
+	return nil
+}
+
+// AsWritten returns a policy without what groups, services and settings have added to it.
+func AsWritten(p *policy.Policy) *policy.Policy {
+	return p.Resolve(func(*policy.Peer) ([]policy.Peer, bool) { return nil, false })
+}
+
 func (h *History) add(c *Change) {
+	if len(c.Objects) == 1 {
+		if ref, err := policy.ParseStream(c.Objects[0].Object().Stream); err == nil {
+			c.Policy = &PolicyChange{Ref: ref, Cluster: h.view.Cluster(), After: PolicyIn(c.Is, ref), Before: PolicyIn(c.Was, ref)}
+		}
+	}
 	h.Changes = append(h.Changes, c)
 	if len(h.Changes) > keptViews {
 		old := h.Changes[len(h.Changes)-keptViews-1]

@@ -33,6 +33,19 @@ type Change struct {
 	Node *NodeChange
 	// Settings is set if it has changed the settings of all policies.
 	Settings *SettingsChange
+	// Policy is set if the one object is a policy.
+	Policy *PolicyChange
+	// Harmless says that the change of the policy cannot change the outcome. [JoinRuns] sets it.
+	Harmless bool
+
+	edits []*Change // of a run, the newest first
+}
+
+// PolicyChange has two versions of a policy. A version is nil if the policy does not exist.
+type PolicyChange struct {
+	Ref           policy.Ref
+	Cluster       string
+	After, Before *policy.Policy
 }
 
 // Replaced returns the pods that the change begins to replace.
@@ -137,23 +150,33 @@ func (s *State) UndoAll(changes []*Change) error {
 	return flush()
 }
 
-// earlierPolicy returns the version before a change that has edited one policy, if its result is the present version; or nil.
+// earlierPolicy returns the object that undoes the creation of a policy, or an edit whose result is the present version; or nil.
 func (s *State) earlierPolicy(c *Change, pending map[string]*eventpb.Object) *eventpb.Object {
-	if len(c.Objects) != 1 || c.Pod != nil || c.Node != nil {
+	if c.Policy == nil || c.Policy.After == nil {
 		return nil
 	}
 	x := c.Objects[0]
-	if x.To.GetPolicy() == nil || x.From == nil {
-		return nil
-	}
-	now := pending[x.To.Stream]
+	now := pending[x.From.Stream]
 	if now == nil {
-		now = s.View().Object(x.To.Kind, x.To.Stream)
+		now = s.View().Object(x.From.Kind, x.From.Stream)
 	}
-	if now != x.From && !restore.Same(now, x.From) {
+	switch {
+	case now.GetValue() == nil:
 		return nil
+	case x.To == nil:
+		return &eventpb.Object{Kind: x.From.Kind, Stream: x.From.Stream}
+	case isSame(now, x.From):
+		return x.To
 	}
-	return x.To
+	return nil
+}
+
+// isSame is [restore.Same]. It needs no digests for objects that share a version of a policy.
+func isSame(a, b *eventpb.Object) bool {
+	if a.GetPolicy() != nil && a.GetPolicy() == b.GetPolicy() {
+		return slices.Equal(a.Sets, b.Sets)
+	}
+	return restore.Same(a, b)
 }
 
 // SetPolicies adds or replaces policies.

@@ -34,9 +34,9 @@ func (s sight) event(e *varvev1.AuditEvent, denies bool) *varvev1.AuditEvent {
 		out.Stream, out.Text = e.Stream, e.Text
 		out.Actor, out.AuthorKind = e.Actor, e.AuthorKind
 		out.Node = e.Node
-		out.Roles, out.Act = e.Roles, e.Act
-		if s.ownsDiff(e.Diff) {
-			out.Diff = e.Diff
+		out.Roles, out.Act = e.Roles, finding.Text(finding.ActOf(e.Kind, e.Stream))
+		if s.ownsDiff(e.Diff) { // the act may have the same values
+			out.Diff, out.Act = e.Diff, e.Act
 		}
 	}
 	return out
