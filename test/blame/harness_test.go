@@ -182,7 +182,7 @@ func (w *sharedCluster) why(q *varvev1.WhyRequest, source ...string) *varvev1.Wh
 	}
 	why := new(varvev1.WhyResponse)
 	code := w.ask(why, "", args...)
-	surelyAllowed := why.Outcome == "allowed" && len(why.Doubts) == 0
+	surelyAllowed := why.Outcome == "allowed" && len(why.Doubts) == 0 && !why.Evidence.GetFailing()
 	if (code == 0) != surelyAllowed {
 		w.Errorf("%v is %s with the doubts %v, but the exit code is %d", q, why.Outcome, why.Doubts, code)
 	}

@@ -19,14 +19,12 @@ import (
 	"github.com/varve-net/varve/cluster/trust"
 )
 
-// Exit codes.
+// Exit codes. Package report gives those of an answer, and it alone gives 4.
 const (
 	Yes     = 0
 	No      = 1
 	Usage   = 2
 	Failure = 3
-	// Incomplete is for an answer with doubts: varve could not see something that may change it. Package conclude gives it.
-	Incomplete = 4
 )
 
 // Error ends the command with this exit code. err is printed, unless it is nil.
@@ -43,9 +41,6 @@ func (e *Error) Error() string {
 }
 
 func (e *Error) Unwrap() error { return e.Err }
-
-// ErrNo is the answer no, if the output already explains it.
-var ErrNo = &Error{Code: No}
 
 // Nof returns the answer no, with a message.
 func Nof(format string, args ...any) error {
