@@ -255,8 +255,8 @@ func (d *diagnoser) revertCommand(changes []*trial.Change) string {
 	}
 	command := "varve log revert " + strings.Trim(fmt.Sprint(revisions), "[]")
 	if slices.ContainsFunc(revisions, func(r log.Revision) bool {
-		leavesEarlier := d.groupStart(r) < r && !slices.Contains(revisions, r-1)
-		return leavesEarlier || (d.groupEnd(r) > r && !slices.Contains(revisions, r+1))
+		leavesEarlier := !slices.Contains(revisions, r-1) && d.groupStart(r) < r
+		return leavesEarlier || (!slices.Contains(revisions, r+1) && d.groupEnd(r) > r)
 	}) {
 		command += " --alone"
 	}

@@ -86,6 +86,7 @@ func Lineage(ref fsm.EndpointRef) string {
 type State struct {
 	state *fsm.State
 	start fsm.View
+	view  *fsm.View // of state; nil until somebody asks for it, since each View is a copy
 }
 
 // New returns a copy of an excerpt, without some endpoints.
@@ -96,11 +97,16 @@ func New(excerpt fsm.View, leftOut ...fsm.EndpointRef) *State {
 			refs = append(refs, e.Ref)
 		}
 	}
-	return &State{excerpt.Excerpt(refs, nil), excerpt}
+	return &State{state: excerpt.Excerpt(refs, nil), start: excerpt}
 }
 
 // View returns the state with all that was undone.
-func (s *State) View() fsm.View { return s.state.View() }
+func (s *State) View() fsm.View {
+	if s.view == nil {
+		s.view = new(s.state.View())
+	}
+	return *s.view
+}
 
 // Undo takes a change back. Call it for newer changes first. An error says that the log would refuse the result; the
 // State is then of no more use.
@@ -260,6 +266,7 @@ func (s *State) fold(role eventpb.Role, node string, e *eventpb.Event) (err erro
 	if err != nil {
 		return err
 	}
+	s.view = nil
 	return s.state.Fold(&r)
 }
 
