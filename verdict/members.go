@@ -1,7 +1,6 @@
 package verdict
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 
@@ -23,18 +22,20 @@ type member struct {
 // answer for one that passes, with a gap that says which do. reach is Reach for the View.
 func ReachAll(view fsm.View, q Question, reach func(Question) (*Answer, error)) (*Answer, error) {
 	whole, err := reach(q)
-	if err != nil || (q.From.Identity == 0) == (q.To.Identity == 0) {
+	if err != nil || q.reserved().Identity == 0 {
 		return whole, err
 	}
 	var shown *Answer
 	var pass, fail []string
 	for _, m := range membersOf(view, q, whole) {
-		a, err := reach(q.with(m.Party))
+		a, err := ReachAll(view, q.with(m.Party), reach) // the other end may be a set too
 		switch {
 		case errors.Is(err, ErrFamily):
 			continue
 		case err != nil:
 			return nil, err
+		case a.Result == ResultSomeMembers:
+			pass, fail = append(pass, "a part from "+m.name), append(fail, "a part from "+m.name)
 		case a.Allowed():
 			pass = append(pass, m.name)
 		default:
@@ -44,17 +45,21 @@ func ReachAll(view fsm.View, q Question, reach func(Question) (*Answer, error)) 
 			shown = a
 		}
 	}
-	if shown == nil || shown.Allowed() == whole.Allowed() {
+	if shown == nil || (shown.Allowed() == whole.Allowed() && shown.Service == nil) {
 		shown = whole
+	}
+	if len(pass) == 0 && whole.Egress.ByName && whole.Ingress.Allowed {
+		pass = append(pass, "the addresses of the DNS names that its rules allow")
 	}
 	shown.speakOf(q)
 	if len(pass) > 0 && len(fail) > 0 {
+		shown.Result = ResultSomeMembers
 		shown.assume(finding.Gap{Kind: finding.MembersDiffer, Subject: q.reserved().String(), Detail: whichPass(pass, fail)})
 	}
 	return shown, nil
 }
 
-// reserved returns the end that is a reserved identity.
+// reserved returns the first end that is a reserved identity, if one is.
 func (q Question) reserved() Party {
 	if q.From.Identity != 0 {
 		return q.From
@@ -77,7 +82,7 @@ func (a *Answer) speakOf(q Question) {
 	for _, b := range append([]*Answer{a}, Backends(a)...) {
 		if q.From.Identity != 0 {
 			b.From = q.From
-		} else {
+		} else if a.Service == nil && !a.HostPort.IsValid() { // else it is a backend
 			b.To = q.To
 		}
 	}
@@ -91,7 +96,6 @@ func whichPass(pass, fail []string) string {
 
 // membersOf returns the members of a question's reserved identity; none if the log cannot tell them apart. a is its answer.
 func membersOf(view fsm.View, q Question, a *Answer) (all []member) {
-	pod := cmp.Or(a.From.Endpoint, a.To.Endpoint)
 	switch q.reserved().Identity {
 	case abi.IdentityWorld, abi.IdentityWorldIPv4, abi.IdentityWorldIPv6:
 		return worldMembers(view, q, a)
@@ -100,13 +104,28 @@ func membersOf(view fsm.View, q Question, a *Answer) (all []member) {
 			all = append(all, member{partyAt(view, addr), addr.String()})
 		}
 	case abi.IdentityHost, abi.IdentityRemoteNode:
-		for n := range view.Nodes() {
-			if pod == nil || a.Service != nil || n.Left {
-				continue
-			}
-			if isOwn := n.Name == pod.Node; isOwn == (q.reserved().Identity == abi.IdentityHost) && len(n.Addresses) > 0 {
-				all = append(all, member{Party{Node: n}, nodePrefix + n.Name})
-			}
+		return nodeMembers(view, q)
+	}
+	return all
+}
+
+// nodeMembers returns the nodes that are the host, or the remote nodes, for the other end. For an end on no node, each one is both.
+func nodeMembers(view fsm.View, q Question) (all []member) {
+	other := q.From
+	if other.Identity != 0 {
+		other = q.To
+	}
+	if other.IsService() || other.Name != "" { // the answer has the rules for each node
+		return nil
+	}
+	var own *fsm.Node
+	if other.Identity == 0 {
+		own = resolver{view: view}.clientOf(other).node
+	}
+	for n := range view.Nodes() {
+		isMember := own == nil || (n.Name == own.Name) == (q.reserved().Identity == abi.IdentityHost)
+		if isMember && !n.Left && len(n.Addresses) > 0 {
+			all = append(all, member{Party{Node: n}, nodePrefix + n.Name})
 		}
 	}
 	return all

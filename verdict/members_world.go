@@ -95,7 +95,7 @@ func hasFamily(view fsm.View, q Question, a *Answer, v6 bool) bool {
 	return slices.ContainsFunc(x.ClusterIPs, func(addr netip.Addr) bool { return addr.Is6() == v6 })
 }
 
-// namedRanges returns the CIDRs of the policies and the service that may decide an answer, and what its client has learned.
+// namedRanges returns the CIDRs of the policies and the service that may decide an answer.
 func namedRanges(view fsm.View, a *Answer) (all []netip.Prefix) {
 	namespaces := map[string]bool{"": true}
 	for _, b := range append([]*Answer{a}, Backends(a)...) {
@@ -112,13 +112,6 @@ func namedRanges(view fsm.View, a *Answer) (all []netip.Prefix) {
 	for p := range view.Policies() {
 		if namespaces[p.Ref.Namespace] {
 			all = appendRanges(all, p.Policy)
-		}
-	}
-	if client := a.From.Endpoint; client != nil {
-		for n := range view.NamesOf(client.Ref) {
-			for _, learned := range n.Addresses {
-				all = append(all, only(learned.Addr))
-			}
 		}
 	}
 	return validRanges(all)

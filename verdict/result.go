@@ -21,6 +21,8 @@ const (
 	ResultAudited Result = "audited"
 	// ResultSomeRequests: the port has HTTP or TLS rules, so only the requests that they allow pass.
 	ResultSomeRequests Result = "some-requests"
+	// ResultSomeMembers: it passes for some members of a reserved identity, and not for others. Only [ReachAll] gives that.
+	ResultSomeMembers Result = "some-members"
 )
 
 // Results with which the connection is denied.
@@ -67,7 +69,7 @@ const (
 )
 
 func (r Result) refuses() bool {
-	return !slices.Contains([]Result{"", ResultAllowed, ResultAudited, ResultSomeRequests}, r)
+	return !slices.Contains([]Result{"", ResultAllowed, ResultAudited, ResultSomeRequests, ResultSomeMembers}, r)
 }
 
 // Evidence is a row of the state on which an answer depends.

@@ -27,7 +27,7 @@ func answerOf(view fsm.View, found *Investigation, j states.Judgement) *varvev1.
 	case j.Result == verdict.ResultLockdown: // the flip is about what the log allows, and would name a wrong cause
 		w.Flip, w.Evidence.Failing, w.Evidence.Disagrees = nil, false, false
 		explanation = finding.Without(explanation, finding.Rule, finding.Failure)
-	case w.Evidence.Failing && !isRecorder: // the agent knows what the client experiences
+	case w.Evidence.Failing && !isRecorder && j.Result != verdict.ResultSomeMembers: // the agent knows what the client experiences
 		w.Outcome = found.Outcome.String()
 	case j.Outcome == states.Allowed && len(found.Evidence.Silent) > 0: // the connection may fail there
 		explanation = slices.DeleteFunc(explanation, func(f finding.Finding) bool { return finding.KindOf(f) == string(finding.FlowsMissing) })

@@ -112,7 +112,7 @@ func TestWhatAClientDials(t *testing.T) {
 			"", map[string]string{
 				"203.0.113.7 192.0.2.80 80":    "allowed 10.0.0.7:5432",
 				"198.18.0.1 192.0.2.80 80":     "source-range",
-				"reserved:world service:db 80": "source-range",
+				"reserved:world service:db 80": "some-members 10.0.0.7:5432",
 				"198.18.0.1 10.0.0.1 30080":    "allowed 10.0.0.6:5432",
 				"198.18.0.1 10.96.0.50 80":     "allowed 10.0.0.6:5432 10.0.0.7:5432",
 				"web 192.0.2.80 80":            "allowed 10.0.0.6:5432 10.0.0.7:5432",

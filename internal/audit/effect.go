@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/kit/workload"
 	"github.com/varve-net/varve/internal/x/phrase"
@@ -130,7 +131,7 @@ func (c *comparison) nameOf(p verdict.Party) string {
 	case p.Addr.IsValid():
 		return p.Addr.String()
 	}
-	return "world"
+	return world
 }
 
 // compareAll returns false if it has stopped at a limit.
@@ -255,6 +256,7 @@ func appendRange(edges []affectedPort, protocol uint8, first, last uint16) []aff
 type passage struct {
 	open     bool
 	requests string // the rules that limit them
+	clients  string // those of the world that pass, unless all do
 	servers  string // the backends of a service, with their ports
 }
 
@@ -283,6 +285,10 @@ func changeOf(was, is passage) change {
 		return opens
 	case !is.open:
 		return closes
+	case was.clients != is.clients && was.clients == "":
+		return closes
+	case was.clients != is.clients:
+		return opens
 	case was.servers != is.servers:
 		return otherServers
 	}
@@ -294,10 +300,14 @@ func (c *comparison) prober(from, to *affectedPeer) func(affectedPort) change {
 	was := verdict.Question{From: from.was, To: to.was}
 	is := verdict.Question{From: from.is, To: to.is}
 	if to.addrs == nil {
-		if from.was.Endpoint == nil || (!from.subject && !to.peer) {
+		if from.name == world && to.was.IsService() {
+			was.From.Identity, is.From.Identity = abi.IdentityWorld, abi.IdentityWorld
+		} else if from.was.Endpoint == nil || (!from.subject && !to.peer) {
 			return nil
 		}
-		return func(p affectedPort) change { return changeOf(c.reach(c.wasCache, was, p), c.reach(c.isCache, is, p)) }
+		return func(p affectedPort) change {
+			return changeOf(c.reach(c.was, c.wasCache, was, p), c.reach(c.is, c.isCache, is, p))
+		}
 	}
 	src, dst := commonFamily(from.addrs, to.addrs)
 	if from == to || !src.IsValid() {
@@ -353,16 +363,19 @@ func (c *comparison) noteError(err error) {
 }
 
 // reach asks about a service or a DNS name.
-func (c *comparison) reach(cache *verdict.Cache, q verdict.Question, p affectedPort) passage {
+func (c *comparison) reach(view fsm.View, cache *verdict.Cache, q verdict.Question, p affectedPort) passage {
 	const cost = 25 // in probes of one direction
 	c.probes += cost
 	q.Protocol, q.Port = p.protocol, p.number
-	a, err := cache.Reach(q)
+	a, err := verdict.ReachAll(view, q, cache.Reach)
 	c.noteError(err)
 	if err != nil || a.Refused() {
 		return passage{}
 	}
 	found := passage{open: true}
+	if a.Result == verdict.ResultSomeMembers {
+		found.clients = finding.Text(a.Assumptions[len(a.Assumptions)-1])
+	}
 	for _, b := range cmp.Or(a.Service, new(verdict.Service)).Backends {
 		found.servers += fmt.Sprintln(b.To, b.Port)
 	}

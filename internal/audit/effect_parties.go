@@ -26,6 +26,8 @@ type affectedPeer struct {
 	edges []affectedPort // see [comparison.edgesOf]
 }
 
+const world = "world"
+
 // The addresses of a world that no rule names are for documentation (RFC 5737 and 3849).
 var worldAddrs = []netip.Addr{netip.MustParseAddr("203.0.113.254"), netip.MustParseAddr("2001:db8:ffff::1")}
 
@@ -45,7 +47,7 @@ func changedPolicies(was, is fsm.View) (all []*policy.Policy) {
 func (c *comparison) findParties() {
 	c.addWorkloads()
 	c.addNodes()
-	c.parties = append(c.parties, &affectedPeer{name: "world", addrs: worldAddrs})
+	c.parties = append(c.parties, &affectedPeer{name: world, addrs: worldAddrs})
 	for _, p := range c.changed {
 		for _, spec := range p.Specs {
 			for _, x := range c.parties {

@@ -70,7 +70,7 @@ func (e *Event) detailsOf(c *trial.Change) []string {
 	return details
 }
 
-// detailedEvent returns an event whose Act and Text say what it has changed.
+// detailedEvent returns an event whose Act says what it has changed.
 func (a *Auditor) detailedEvent(ctx context.Context, revision log.Revision) (Event, error) {
 	e, err := a.event(ctx, revision)
 	if err != nil || !e.Kept || !changesObject(e.Kind) {
@@ -91,10 +91,7 @@ func (a *Auditor) detailedEvent(ctx context.Context, revision log.Revision) (Eve
 			details = append(details, e.detailsOf(c)...)
 		}
 	}
-	if len(details) > 0 {
-		e.setAct(details)
-		e.Text += e.details
-	}
+	e.setAct(details)
 	return e, nil
 }
 

@@ -72,7 +72,7 @@ func standingOf(a *verdict.Answer) standing {
 func gradeOf(r verdict.Result) verdict.Result {
 	switch r {
 	case verdict.ResultSomeRequests, verdict.ResultSomeBackends, verdict.ResultNotLookedUp, verdict.ResultNotAnnounced, verdict.ResultNoEndpoint,
-		verdict.ResultIPv4Denied, verdict.ResultIPv6Denied:
+		verdict.ResultIPv4Denied, verdict.ResultIPv6Denied, verdict.ResultSomeMembers:
 		return r
 	default:
 		return ""

@@ -29,7 +29,9 @@ func simpleOutcome(t *testing.T, m *memory, q Query, at log.Revision, timeNS int
 		t.Fatal(err)
 	}
 	resolved.TimeNS = timeNS
-	answer, err := verdict.Reach(view, verdict.Projected(view), resolved)
+	answer, err := verdict.ReachAll(view, resolved, func(q verdict.Question) (*verdict.Answer, error) {
+		return verdict.Reach(view, verdict.Projected(view), q)
+	})
 	switch {
 	case errors.Is(err, verdict.ErrFamily):
 		return Absent

@@ -131,6 +131,6 @@ func (x *examiner) lookBack(ctx context.Context, b *broken, req *varvev1.WhyRequ
 
 // isDenied also looks behind the outcome "undecided".
 func isDenied(w *varvev1.WhyResponse) bool {
-	passing := []verdict.Result{verdict.ResultAllowed, verdict.ResultAudited, verdict.ResultSomeRequests}
+	passing := []verdict.Result{verdict.ResultAllowed, verdict.ResultAudited, verdict.ResultSomeRequests, verdict.ResultSomeMembers}
 	return !slices.Contains(passing, verdict.Result(w.Reason))
 }

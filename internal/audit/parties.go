@@ -7,6 +7,7 @@ import (
 	"net/netip"
 	"slices"
 
+	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/flows"
 	"github.com/varve-net/varve/internal/kit/peerref"
@@ -187,7 +188,7 @@ func (p partyFinder) findServices(ctx context.Context, q Query) error {
 
 // mayBeNode reports whether a party may be a node that is given by its name.
 func (p partyFinder) mayBeNode(ctx context.Context, n peerref.Name) (bool, error) {
-	if n.Kind == peerref.Node {
+	if n.Kind == peerref.Node || n.Identity == abi.IdentityHost || n.Identity == abi.IdentityRemoteNode {
 		return true, nil
 	}
 	if n.Kind != peerref.Pod || n.Ref.Name != n.Node {

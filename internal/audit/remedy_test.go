@@ -185,3 +185,16 @@ func TestARemedyHasTheNodesOfAllReplicas(t *testing.T) {
 		t.Errorf("got %+v", d)
 	}
 }
+
+func TestARevertOfSourceRangesSaysThatItOpensTheWorld(t *testing.T) {
+	m := shop(t)
+	const balancer = `{apiVersion: v1, kind: Service, metadata: {name: lb}, status: {loadBalancer: {ingress: [{ip: 203.0.113.20}]}},
+  spec: {type: LoadBalancer, clusterIP: 10.96.0.70, selector: {app: db}, ports: [{port: 80, nodePort: 30080}], %s}}`
+	m.serve(fmt.Sprintf(balancer, ""))
+	open := m.Log.View()
+	m.serve(fmt.Sprintf(balancer, "loadBalancerSourceRanges: [192.0.2.0/24]"))
+	e, err := CompareEffects(t.Context(), m.Log.View(), open)
+	if err != nil || !strings.Contains(finding.Text(finding.Of(e.Examples...)...), "opens world -> service default/lb") {
+		t.Errorf("got %+v, %v", e, err)
+	}
+}

@@ -54,7 +54,7 @@ func (w *Why) headline() finding.Outcome {
 func (a *Auditor) addRules(ctx context.Context, w *Why, view fsm.View) (err error) {
 	answer := w.Answer
 	switch {
-	case answer.Result == verdict.ResultAllowed:
+	case answer.Result == verdict.ResultAllowed, answer.Result == verdict.ResultSomeMembers:
 		w.Findings = append(w.Findings, allowingRules(answer)...)
 		return nil
 	case finding.Has(answer.Conclusion, finding.NoDNSService):

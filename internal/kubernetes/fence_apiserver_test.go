@@ -211,7 +211,7 @@ func (s *followed) statusSaysWhoEnforces() {
 	s.policy("shop", "deny", denyWorld)
 	enforced(metav1.ConditionFalse, "node stranger runs varve")
 	s.remove(nodes, "", "stranger")
-	enforced(metav1.ConditionTrue, "generation 4")
+	enforced(metav1.ConditionTrue, "generation 5")
 }
 
 // Without a follower, a node finds out what its log lacks.

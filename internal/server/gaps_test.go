@@ -1,7 +1,10 @@
 package server
 
 import (
+	"context"
 	"errors"
+	"net/http"
+	"net/http/httptest"
 	"testing"
 
 	"connectrpc.com/connect"
@@ -9,6 +12,8 @@ import (
 	"github.com/varve-net/varve/api/findingpb"
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/fsm/recorded"
+	"github.com/varve-net/varve/internal/kit/api/fanout"
+	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/verdict"
 	"github.com/varve-net/varve/verdict/finding"
@@ -89,3 +94,31 @@ func TestASuggestionFromNothingIsInDoubt(t *testing.T) {
 }
 
 func gapText(doubts []*findingpb.Finding) string { return finding.Text(finding.Decode(doubts...)...) }
+
+func TestASilentNodeMayHaveMoreThanItHasReported(t *testing.T) {
+	t.Parallel()
+	k := openKit(t)
+	apply := func(rule string) log.Revision {
+		r, err := k.Policies.Apply(t.Context(), connect.NewRequest(&varvev1.ApplyPolicyRequest{Manifest: ingressOfDB(rule)}))
+		if err != nil {
+			t.Fatal(err)
+		}
+		return log.Revision(r.Msg.Policies[0].Revision)
+	}
+	closed := apply("fromEntities: [world]")
+	apply("fromEntities: [all]")
+	closedAgain := apply("fromEntities: [host]")
+	apply("fromEntities: [world]")
+	gone := httptest.NewServer(http.NotFoundHandler())
+	gone.Close()
+	states := k.server.wired().api.States
+	states.OtherNodes.Targets = func(context.Context) []fanout.Node {
+		return []fanout.Node{{Name: testNode, HTTP: gone.Client(), URL: gone.URL}}
+	}
+	for reported, undecided := range map[log.Revision]bool{closed: true, closedAgain: false} {
+		states.Reported = func(context.Context) map[string]log.Revision { return map[string]log.Revision{testNode: reported} }
+		if gap := k.doubtsAbout(t, "")["verdict"]; (gap != "") != undecided {
+			t.Errorf("after the report of revision %d, the gap is %q", reported, gap)
+		}
+	}
+}

@@ -63,7 +63,7 @@ func TestVerdict(t *testing.T) {
 	}{
 		{"", "w", "80/tcp", connect.CodeInvalidArgument},
 		{"c", "nobody", "80/tcp", connect.CodeNotFound},
-		{"c", "w", "80", connect.CodeInvalidArgument},
+		{"c", "w", "80/xyz", connect.CodeInvalidArgument},
 		{"c", "2001:db8::1", "80/tcp", connect.CodeInvalidArgument},
 		{"example.com", "w", "80/tcp", connect.CodeInvalidArgument},
 	} {

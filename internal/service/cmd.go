@@ -327,7 +327,7 @@ func serviceDelete(conn *connection.Connection, out *output.Printer) *cobra.Comm
 				deleted.Add("service", ref.Namespace+"/"+ref.Name, resp.Msg.Revision)
 				return nil
 			})
-			return report.EndDeletions(out, deleted, behind, failed)
+			return report.EndDeletions(cmd.Context(), c, out, deleted, behind, failed)
 		}),
 	}
 	cmdline.AddWriteFlags(cmd.Flags(), &requestID, &expected)

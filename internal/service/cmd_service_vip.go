@@ -111,7 +111,7 @@ VIPs of a deleted pool.` + report.ChangeHelp,
 				deleted.Add(kindName, name, resp.Msg.Revision)
 				return nil
 			})
-			return report.EndDeletions(out, deleted, behind, failed)
+			return report.EndDeletions(cmd.Context(), c, out, deleted, behind, failed)
 		}),
 	}
 	cmdline.AddWriteFlags(cmd.Flags(), &requestID, &expected)

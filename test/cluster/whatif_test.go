@@ -220,6 +220,9 @@ func TestAVerdictDoubtsANodeThatIsBehind(t *testing.T) {
 	if out, code := w.exitOf(n1, "apply", "--wait", closed); code != 4 || !strings.Contains(out, "node n2 may not enforce it yet") {
 		t.Errorf("apply exits with %d:\n%s", code, out)
 	}
+	if out, code := w.exitOf(n1, strings.Fields("policy delete np/default/gone --ignore-not-found")...); code != 4 {
+		t.Errorf("a repeated deletion exits with %d:\n%s", code, out)
+	}
 	for _, command := range []string{"policy verdict", "audit why", "audit bisect"} {
 		for server, want := range map[string]int{"db": 4, "cache": 0} {
 			out, code := w.exitOf(n1, strings.Fields(command+" --from web --port 80 --to "+server)...)

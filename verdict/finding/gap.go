@@ -132,7 +132,7 @@ var (
 	})
 	OldTables = gap("old-tables", func(g Gap, _ Clock) string {
 		return sentence("Node %s has not confirmed revision %s%s.", list(g.Nodes), item(g.Revisions, 0),
-			maybe(", and its last revision, %s, gives another answer", item(g.Revisions, 1)))
+			maybe(", and the answer has changed since its last known one, %s", item(g.Revisions, 1)))
 	})
 	NotEnforced = gap("not-enforced", ofNodes("Node %s may not enforce it yet"))
 	NodeSilent  = gap("node-silent", ofNodes("Node %s does not answer"))

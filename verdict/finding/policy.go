@@ -178,6 +178,7 @@ var resultTexts = map[string]string{
 	"allowed":          "Policy allows it.",
 	"audited":          "Policy would deny it, but audit mode lets it pass.",
 	"some-requests":    "The port has HTTP or TLS rules, so only some requests pass.",
+	"some-members":     "Policy allows it for some members of the set.",
 	"policy":           "Policy denies it.",
 	"request-refused":  "HTTP or TLS rules refuse the request.",
 	"dns-refused":      "Policy refuses the client's DNS query.",

@@ -10,6 +10,7 @@ import (
 
 	"pgregory.net/rapid"
 
+	"github.com/varve-net/varve/internal/service/servicespec"
 	"github.com/varve-net/varve/internal/testkit/testevent"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/verdict/finding"
@@ -152,5 +153,24 @@ func TestADiffThatOnlyCutsGREIsAChange(t *testing.T) {
 	r := varve(t, nil, pod+"---\n"+bans, "policy", "diff", old, "-", "-o", "json")
 	if r.code != finding.ExitBroken || !strings.Contains(r.stdout, `"differs": true`) {
 		t.Errorf("exit code %d:\n%s%s", r.code, r.stdout, r.stderr)
+	}
+}
+
+func TestASetOfNodesGetsTheAnswerOfItsNodes(t *testing.T) {
+	t.Parallel()
+	s := newStory(t)
+	s.add(eventpb.Role_ROLE_NODE, "beta", testevent.Node("beta", func(n *eventpb.NodeJoined) {
+		n.EndpointCidrs, n.Addresses = []string{"10.0.1.0/24"}, [][]byte{{192, 0, 2, 2}}
+	}))
+	parsed, err := servicespec.Parse("test", []byte(`{apiVersion: v1, kind: Service, metadata: {name: db},
+  spec: {type: NodePort, clusterIP: 10.96.0.31, selector: {app: db}, ports: [{port: 81, nodePort: 30080}]}}`))
+	if err != nil {
+		t.Fatal(err)
+	}
+	s.add(eventpb.Role_ROLE_ADMIN, "alpha", &eventpb.Event{Payload: &eventpb.Event_ServiceSet{ServiceSet: parsed.Services[0]}})
+	for _, from := range []string{"web", "198.51.100.1", "world"} {
+		if code := agreedCode(t, s.save(t), from, "remote-node", "30080"); code != finding.ExitBroken {
+			t.Errorf("%s to a node port whose backend denies it: exit code %d", from, code)
+		}
 	}
 }

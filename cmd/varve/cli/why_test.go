@@ -206,7 +206,7 @@ func TestUndoRepairsTheWholeWorkload(t *testing.T) {
 	const second = "web-5b8f6c9-zzzzz"
 	s.start(newWeb, "typo")
 	s.start(second, "typo")
-	s.want("audit why"+betweenWorkloads, 1, "label default/"+newWeb+" app=web", "label default/"+second+" app=web", "!Other pods")
+	s.want("audit why"+betweenWorkloads, 1, "label default/"+newWeb+" app=web", "label default/"+second+" app=web", "!Other pods of")
 
 	// The old policy would shut out the new pods.
 	s.allow("db", "typo", 80)

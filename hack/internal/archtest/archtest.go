@@ -50,6 +50,7 @@ var Pure = []Purity{
 	{"verdict", noWorld},
 	{"internal/l2/placement", noWorld},
 	{"bpf/abi", noWorld},
+	{"internal/x/iprange", noWorld},
 	{"internal/x/phrase", noWorld},
 	{"internal/x/openapi", noWorld},
 	{"internal/x/selector", noWorld},

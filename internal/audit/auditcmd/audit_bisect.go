@@ -2,6 +2,7 @@ package auditcmd
 
 import (
 	"fmt"
+	"strings"
 
 	"connectrpc.com/connect"
 	"github.com/spf13/cobra"
@@ -72,6 +73,9 @@ func showBisect(out *output.Printer, r *varvev1.BisectResponse) {
 	g := output.NewGrid("REVISION", "TIME", "ACTOR", "EVENT", "BEFORE", "AFTER").Optional("ACTOR")
 	for _, f := range r.Flips {
 		cells := eventCells(out, f.Event)
+		if _, details, ok := strings.Cut(f.Event.GetAct(), " ("); ok {
+			cells[3] += " (" + details
+		}
 		if isExpiry(f) {
 			cells = []string{"-", out.Time(f.TimeUnixNs), "-", "the address learned at revision " + cells[0] + " expires"}
 		}

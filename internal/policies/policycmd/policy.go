@@ -187,7 +187,7 @@ func policyDelete(conn *connection.Connection, out *output.Printer) *cobra.Comma
 				deleted.Add("policy", ref.String(), resp.Msg.Revision)
 				return nil
 			})
-			return report.EndDeletions(out, deleted, behind, errors.Join(cmdline.IgnoreNotFound(ignore, absent), failed))
+			return report.EndDeletions(cmd.Context(), c, out, deleted, behind, errors.Join(cmdline.IgnoreNotFound(ignore, absent), failed))
 		}),
 	}
 	flags := cmd.Flags()

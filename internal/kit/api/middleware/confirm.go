@@ -7,6 +7,7 @@ import (
 	"connectrpc.com/connect"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/internal/kit/api/access"
 	"github.com/varve-net/varve/internal/kit/api/fanout"
 	"github.com/varve-net/varve/internal/kit/api/states"
 	"github.com/varve-net/varve/internal/kit/unconfirmed"
@@ -28,7 +29,7 @@ var _ connect.Interceptor = Confirmer{}
 func (c Confirmer) WrapUnary(next connect.UnaryFunc) connect.UnaryFunc {
 	return func(ctx context.Context, r connect.AnyRequest) (connect.AnyResponse, error) {
 		resp, err := next(ctx, r)
-		if err == nil && asksToConfirm(r.Spec(), r.Header()) {
+		if err == nil && asksToConfirm(ctx, r.Spec(), r.Header()) {
 			unconfirmed.Answer(resp.Trailer(), c.behind(ctx, revisionOf(resp.Any())))
 		}
 		return resp, err
@@ -39,7 +40,7 @@ func (c Confirmer) WrapUnary(next connect.UnaryFunc) connect.UnaryFunc {
 func (c Confirmer) WrapStreamingHandler(next connect.StreamingHandlerFunc) connect.StreamingHandlerFunc {
 	return func(ctx context.Context, conn connect.StreamingHandlerConn) error {
 		err := next(ctx, conn)
-		if err == nil && asksToConfirm(conn.Spec(), conn.RequestHeader()) {
+		if err == nil && asksToConfirm(ctx, conn.Spec(), conn.RequestHeader()) {
 			unconfirmed.Answer(conn.ResponseTrailer(), c.behind(ctx, 0))
 		}
 		return err
@@ -51,9 +52,10 @@ func (Confirmer) WrapStreamingClient(next connect.StreamingClientFunc) connect.S
 	return next
 }
 
-func asksToConfirm(call connect.Spec, header http.Header) bool {
+// asksToConfirm is also true for a read, unless its caller sees only some namespaces.
+func asksToConfirm(ctx context.Context, call connect.Spec, header http.Header) bool {
 	_, writes := Writers[call.Procedure]
-	return writes && unconfirmed.IsAsked(header)
+	return (writes || access.LimitFrom(ctx) == nil) && unconfirmed.IsAsked(header)
 }
 
 // revisionOf returns the revision that a response names, or 0. This node may not have it yet.

@@ -1,6 +1,7 @@
 package states
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"sync"
@@ -58,7 +59,7 @@ func (r *Reader) besideLog(ctx context.Context, view fsm.View, a *verdict.Answer
 	}
 	gaps = slices.Concat(gaps, nodesWords(fallbacknote.Caveat(ctx, r.Past, r.Log.View, a, askedNS)), GapsTouching(ctx, r.Past, view, a))
 	if isPresent && len(gaps) == 0 {
-		gaps = r.nodesBehind(ctx, a)
+		gaps = r.nodesBehind(ctx, view, a)
 	}
 	return finding.Of(gaps...)
 }
@@ -78,15 +79,11 @@ func (r *Reader) Stale() []finding.Gap {
 }
 
 // nodesBehind returns a gap for each node of a connection that may enforce something else now.
-func (r *Reader) nodesBehind(ctx context.Context, a *verdict.Answer) (all []finding.Gap) {
+func (r *Reader) nodesBehind(ctx context.Context, view fsm.View, a *verdict.Answer) (all []finding.Gap) {
 	if stale := r.Stale(); stale != nil || r.Reported == nil {
 		return stale
 	}
-	var ends []string
-	for _, b := range append([]*verdict.Answer{a}, verdict.Backends(a)...) {
-		ends = append(ends, nodeOf(b.From), nodeOf(b.To))
-	}
-	silent := r.OtherNodes.Unconfirmed(ctx, ends, a.Revision)
+	silent := r.OtherNodes.Unconfirmed(ctx, nodesOf(view, a), a.Revision)
 	reported := sync.OnceValue(func() map[string]log.Revision { return r.Reported(ctx) })
 	for _, node := range silent {
 		g := finding.Gap{Kind: finding.OldTables, Nodes: []string{node.Name}, Revisions: []log.Revision{a.Revision}}
@@ -94,12 +91,52 @@ func (r *Reader) nodesBehind(ctx context.Context, a *verdict.Answer) (all []find
 		failsToEnforce := node.Answers && last >= a.Revision
 		if last == 0 || failsToEnforce {
 			all = append(all, g)
-		} else if last < a.Revision && !r.givesSameResult(ctx, a, last) {
+		} else if last < a.Revision && !r.staysTheSame(ctx, a, last) {
 			g.Revisions = append(g.Revisions, last)
 			all = append(all, g)
 		}
 	}
 	return all
+}
+
+// nodesOf returns the nodes whose tables may decide a connection. A client outside may reach a service through each one.
+func nodesOf(view fsm.View, a *verdict.Answer) (all []string) {
+	for _, b := range append([]*verdict.Answer{a}, verdict.Backends(a)...) {
+		all = append(all, nodeOf(b.From), nodeOf(b.To))
+	}
+	if a.Service == nil || nodeOf(a.From) != "" {
+		return all
+	}
+	for n := range view.Nodes() {
+		if !n.Left && !view.Condition(n.Name).Dead {
+			all = append(all, n.Name)
+		}
+	}
+	return all
+}
+
+const (
+	// reportLag is how long a node may have had a revision without telling the leader.
+	reportLag = int64(6 * time.Second)
+	// maxUnreported limits the revisions that are tried for one node.
+	maxUnreported = 200
+)
+
+// staysTheSame reports whether an answer has the same result at the last revision that a node has reported, and at each later
+// one that it may have got before it fell silent.
+func (r *Reader) staysTheSame(ctx context.Context, a *verdict.Answer, last log.Revision) bool {
+	var untilNS int64
+	for at := last; at < a.Revision; at++ {
+		if at-last == maxUnreported || !r.givesSameResult(ctx, a, at) {
+			return false
+		}
+		next, err := r.Past.Record(ctx, at+1)
+		untilNS = cmp.Or(untilNS, next.TimeNS+reportLag)
+		if err != nil || next.TimeNS > untilNS {
+			return err == nil
+		}
+	}
+	return true
 }
 
 func nodeOf(p verdict.Party) string {

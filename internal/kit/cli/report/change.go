@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/varve-net/varve/api"
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/internal/kit/cli/output"
 	"github.com/varve-net/varve/internal/kit/coverage"
@@ -47,7 +48,17 @@ func Change[Q, R any, M interface {
 }
 
 // EndDeletions ends a command that deletes objects one by one. failed is the error of those that it could not delete.
-func EndDeletions(out *output.Printer, deleted *output.Deletions, behind []*varvev1.NodeBehind, failed error) error {
+// If nothing was left to delete, a node may still lack the earlier deletion.
+func EndDeletions(
+	ctx context.Context, c *api.Client, out *output.Printer, deleted *output.Deletions, behind []*varvev1.NodeBehind, failed error,
+) error {
+	if failed == nil && len(deleted.Deleted) == 0 {
+		resp, err := c.Namespaces.List(ctx, unconfirmed.RequestIf(true, new(varvev1.ListNamespacesRequest)))
+		if err != nil {
+			return err
+		}
+		behind = unconfirmed.Nodes(resp.Trailer())
+	}
 	r := OfChange(behind)
 	if out.Format == output.Table {
 		Write(out, out.Stderr, r)
