@@ -112,7 +112,7 @@ func TestASilentNodeMayHaveMoreThanItHasReported(t *testing.T) {
 	gone := httptest.NewServer(http.NotFoundHandler())
 	gone.Close()
 	states := k.server.wired().api.States
-	states.OtherNodes.Targets = func(context.Context) []fanout.Node {
+	states.OtherNodes = func() []fanout.Node {
 		return []fanout.Node{{Name: testNode, HTTP: gone.Client(), URL: gone.URL}}
 	}
 	for reported, undecided := range map[log.Revision]bool{closed: true, closedAgain: false} {
