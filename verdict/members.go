@@ -27,10 +27,12 @@ func ReachAll(view fsm.View, q Question, reach func(Question) (*Answer, error)) 
 	}
 	var shown *Answer
 	var pass, fail []string
+	var otherFamily error
 	for _, m := range membersOf(view, q, whole) {
 		a, err := ReachAll(view, q.with(m.Party), reach) // the other end may be a set too
 		switch {
 		case errors.Is(err, ErrFamily):
+			otherFamily = err
 			continue
 		case err != nil:
 			return nil, err
@@ -44,6 +46,9 @@ func ReachAll(view fsm.View, q Question, reach func(Question) (*Answer, error)) 
 		if shown == nil || (a.Allowed() && !shown.Allowed()) {
 			shown = a
 		}
+	}
+	if shown == nil && otherFamily != nil {
+		return nil, otherFamily
 	}
 	if shown == nil || (shown.Allowed() == whole.Allowed() && shown.Service == nil) {
 		shown = whole

@@ -103,13 +103,14 @@ func (w *wholeStates) answer(q Query, at log.Revision, timeNS int64) *verdict.An
 		return nil
 	}
 	resolved.TimeNS, resolved.Lookups = timeNS, w
-	a, err := verdict.Reach(view, func(e *fsm.Endpoint) (_ *projections.Tables, err error) {
+	tables := func(e *fsm.Endpoint) (_ *projections.Tables, err error) {
 		key := nodeAt{e.Node, at}
 		if w.tables[key] == nil {
 			w.tables[key], err = projections.Build(view, e.Node)
 		}
 		return w.tables[key], err
-	}, resolved)
+	}
+	a, err := verdict.ReachAll(view, resolved, func(q verdict.Question) (*verdict.Answer, error) { return verdict.Reach(view, tables, q) })
 	if err != nil && !errors.Is(err, verdict.ErrFamily) && !errors.Is(err, verdict.ErrParty) {
 		w.t.Fatalf("%+v at %d: %v", q, at, err)
 	}

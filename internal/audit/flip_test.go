@@ -17,13 +17,14 @@ import (
 	"github.com/varve-net/varve/verdict"
 )
 
-// simpleOutcome answers a question at a View in the simplest way: with all tables of all nodes.
-func simpleOutcome(t *testing.T, m *memory, q Query, at log.Revision, timeNS int64) Outcome {
+// simpleOutcome answers a question at a View in the simplest way: with all tables of all nodes. partly says that the members
+// of a set differ.
+func simpleOutcome(t *testing.T, m *memory, q Query, at log.Revision, timeNS int64) (_ Outcome, partly bool) {
 	t.Helper()
 	view := m.Views[at]
 	resolved, err := q.resolve(view)
 	if errors.Is(err, past.ErrAbsent) {
-		return Absent
+		return Absent, false
 	}
 	if err != nil {
 		t.Fatal(err)
@@ -34,13 +35,11 @@ func simpleOutcome(t *testing.T, m *memory, q Query, at log.Revision, timeNS int
 	})
 	switch {
 	case errors.Is(err, verdict.ErrFamily):
-		return Absent
+		return Absent, false
 	case err != nil:
 		t.Fatalf("revision %d: %v", at, err)
-	case answer.Allowed():
-		return Allowed
 	}
-	return Denied
+	return outcomeOf(answer), answer.Result == verdict.ResultSomeMembers
 }
 
 // tick is the time between two steps of a walk. Events happen at whole seconds, and learned
@@ -50,11 +49,11 @@ const tick = int64(500 * time.Millisecond)
 // walk judges at every revision and, after each, at every tick until the next revision.
 func walk(t *testing.T, m *memory, q Query) (flips []Flip, seen [3]int) {
 	t.Helper()
-	before := simpleOutcome(t, m, q, 0, 0)
+	before, wasPartly := simpleOutcome(t, m, q, 0, 0)
 	judge := func(f Flip) {
-		if f.After = simpleOutcome(t, m, q, f.Revision, f.TimeNS); f.After != before {
-			f.Before = before
-			before = f.After
+		if after, partly := simpleOutcome(t, m, q, f.Revision, f.TimeNS); after != before || partly != wasPartly {
+			f.Before, f.After = before, after
+			before, wasPartly = after, partly
 			flips = append(flips, f)
 		}
 		seen[before]++
@@ -200,7 +199,7 @@ func checkLast(t *testing.T, a *Auditor, m *memory, q Query, at log.Revision, wa
 	} else if errors.Is(err, past.ErrAbsent) {
 		err = nil
 	}
-	if want := simpleOutcome(t, m, q, at, q.TimeNS); err != nil || outcome != want {
+	if want, _ := simpleOutcome(t, m, q, at, q.TimeNS); err != nil || outcome != want {
 		t.Fatalf("%+v at %d: %s, %v; want %s", q, at, outcome, err, want)
 	}
 }
