@@ -88,7 +88,11 @@ func TestFlowCopiesOutliveTheirNode(t *testing.T) {
 			out, _ := cmd.CombinedOutput()
 			text := string(out)
 			explains := strings.Contains(text, "flows are gone") && strings.Contains(text, "n4 (copy)")
-			if cmd.ProcessState.ExitCode() != 4 || !explains || strings.Contains(text, "No recorded flow") {
+			want := 4
+			if strings.HasPrefix(command, "policy diff") { // it closes connections that no flow has
+				want = 1
+			}
+			if cmd.ProcessState.ExitCode() != want || !explains || strings.Contains(text, "No recorded flow") {
 				t.Errorf("%s %s exits with %d:\n%s", command, source, cmd.ProcessState.ExitCode(), text)
 			}
 		}

@@ -70,7 +70,7 @@ func TestLockdown(t *testing.T) {
 	w.Prints(n1, "audit why --from client --to web --port 80 --at "+revision[1], "Lockdown from", "denied all ingress of default/web")
 	w.Prints(n1, "audit why --from client --to web --port 82 --at "+revision[1], "denies all its ingress")
 	deniedByLockdown("--at", revision[1])
-	w.Varve(n1, strings.Fields("audit why --from client --to web --port 82")...)
+	w.Prints(n1, "audit why --from client --to web --port 82", "allowed, but failing") // the lockdown has dropped the last attempt
 	for _, question := range []string{"--to web", "--to other --at " + revision[1]} {
 		out, _ := w.exitOf(n1, strings.Fields("audit why --from client --port 80 "+question)...)
 		if strings.Contains(out, "Lockdown") || !strings.Contains(out, "default/client") {

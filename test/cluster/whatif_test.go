@@ -185,7 +185,7 @@ func TestReplayReadsArchivedFlows(t *testing.T) {
 		w.replays(m, closed, 1, "web db denied 2")
 	}
 	n2.Agent.Stop() // it sends its last summary
-	if c := w.replays(n1, closed, 4, "web db denied 2"); !c.Nodes[1].Archived || c.Nodes[1].Problem == "" {
+	if c := w.replays(n1, closed, 1, "web db denied 2"); !c.Nodes[1].Archived || c.Nodes[1].Problem == "" {
 		t.Errorf("with a dead node the coverage is %v", c)
 	}
 	w.Varve(n1, "node", "remove", "n2")

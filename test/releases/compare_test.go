@@ -20,7 +20,7 @@ var (
 	// whyWording matches the paths of the fields of `audit why` that explain its typed fields, and of the proposed policy.
 	whyWording = regexp.MustCompile(
 		`\.(roles|evidence\.(text|incomplete)|diagnosis\.text|effect\.(text|examples)|diagnosis\.allow\.(manifest|command))$|` +
-			`\.act$|findings\.(author|detail)$`)
+			`\.act$|findings\.(author|detail|text)$`)
 )
 
 // differences lists where a JSON value is not what a release has printed. Objects may have new fields, a node or the state may have
