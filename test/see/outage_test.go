@@ -43,8 +43,8 @@ func TestBusyCluster(t *testing.T) {
 	b.sees("world (clients) can’t reach service team-00/shop")
 	b.sees("when erin changed service team-00/shop")
 	b.waits(`!document.body.innerText.includes("asking the log")`, "to have all answers")
-	b.holds(`asked.size <= 32 + 16 + 4 && /The same for \d{3} more/.test(document.querySelector(".card").innerText)`,
-		"asks few questions about many broken lines")
+	b.waits(`/The same for \d{3} more/.test(document.querySelector(".card").innerText)`, "to have the list of outages")
+	b.holds(`asked.size <= 32 + 16 + 4`, "asks few questions about many broken lines")
 	b.holds(`!/bob (added|changed)/.test(document.body.innerText)`, "does not blame the author of harmless policies")
 	b.holds(`[...document.querySelectorAll(".mark.hot title")].map((e) => `+
 		`e.textContent.split(" ")[1]).join() === "anna,frank,dave,carol,erin"`, "marks the causes")
