@@ -198,7 +198,7 @@ func TestDamageEndsOnlyTheTrial(t *testing.T) {
 	m.Fault = memlog.Lacks(1, created-3)
 	q := dialled(t, "stranger db-2 80")
 	d, err := (&Auditor{Past: m, span: 1}).diagnose(t.Context(), q, m.Log.View(), nil, nil)
-	if err != nil || d.Finding != FindingUnknown || !strings.Contains(finding.Text(d.Findings...), log.ErrCorrupt.Error()) {
+	if err != nil || d.Finding != FindingUnknown || !strings.Contains(said(d), log.ErrCorrupt.Error()) {
 		t.Errorf("got %+v, %v", d, err)
 	}
 }
@@ -335,8 +335,8 @@ func TestANewAddressIsAFact(t *testing.T) {
 	m.must(m.forget("default", "web", "a.example.com.", "203.0.113.1"))
 	moved := m.must(m.observe("default", "web", "a.example.com.", m.now+100e9, "203.0.113.2"))
 	for _, q := range []string{"web a.example.com 443", "web 203.0.113.2 443"} {
-		if d := expectCauses(t, m, q, FindingFact).Diagnosis; !strings.Contains(finding.Text(d.Findings...), fmt.Sprint("At revision ", moved)) {
-			t.Errorf("%s: %s", q, finding.Text(d.Findings...))
+		if d := expectCauses(t, m, q, FindingFact).Diagnosis; !strings.Contains(said(d), fmt.Sprint("At revision ", moved)) {
+			t.Errorf("%s: %s", q, said(d))
 		}
 	}
 }
@@ -363,8 +363,8 @@ func TestAResponseForASearchDomain(t *testing.T) {
 		Addresses: []*eventpb.DnsAddress{{Address: []byte{203, 0, 113, 1}, ExpiresUnixNs: m.now + 100e9}},
 	}}}))
 	d := expectCauses(t, m, "web a.example.com 443", FindingNoUndoing).Diagnosis
-	if !strings.Contains(finding.Text(d.Findings...), "a.example.com.default.svc.cluster.local") {
-		t.Errorf("the text lacks the name: %s", finding.Text(d.Findings...))
+	if !strings.Contains(said(d), "a.example.com.default.svc.cluster.local") {
+		t.Errorf("the text lacks the name: %s", said(d))
 	}
 }
 

@@ -96,7 +96,8 @@ func (t *traits) ruleEssence(r *policy.Rule) string {
 }
 
 func mayCarryDNS(p policy.Port) bool {
-	return p.DNS != nil || p.Name != "" || (p.First <= dnsPort && dnsPort <= p.Last)
+	inRange := p.First <= dnsPort && dnsPort <= p.Last
+	return p.DNS != nil || p.Name != "" || inRange
 }
 
 func portEssence(p policy.Port) string {

@@ -247,7 +247,11 @@ const (
 	TooLarge = "too-large"
 )
 
-var faultKinds = map[string]finding.Kind[finding.PathFault]{Silent: finding.NodesApart, Blocked: finding.TunnelBlocked, TooLarge: finding.MTU}
+var faultKinds = map[string]finding.Kind[finding.PathFault]{
+	Silent:   finding.NodesApart,
+	Blocked:  finding.TunnelBlocked,
+	TooLarge: finding.MTU,
+}
 
 // probeFault returns what the probes of two nodes say of the path between them now, unless they pass.
 func (s *SeenEvidence) probeFault(a, b string) (none finding.PathFault, _ bool) {

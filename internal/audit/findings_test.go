@@ -27,7 +27,8 @@ func admits(rules string) string {
 
 // brief returns the sentences that the short answer has in some parts.
 func brief(found *Investigation, parts ...finding.Part) string {
-	return finding.Text(finding.In(finding.Brief(slices.Concat(found.Answer.Conclusion, found.explanation(), found.Answer.Assumptions)), parts...)...)
+	all := slices.Concat(found.Answer.Conclusion, found.explanation(), found.Answer.Assumptions)
+	return finding.Text(finding.In(finding.Brief(all), parts...)...)
 }
 
 func TestTheNearestMiss(t *testing.T) {

@@ -15,7 +15,6 @@ import (
 	"github.com/varve-net/varve/policy"
 	"github.com/varve-net/varve/verdict"
 	"github.com/varve-net/varve/verdict/finding"
-	model "github.com/varve-net/varve/verdict/finding"
 )
 
 // withFlows is a log with the flow records of its nodes.
@@ -100,7 +99,7 @@ func (r *withFlows) source(_ context.Context, q EvidenceQuery) (all []*EvidenceR
 }
 
 // expect asks about the present. The evidence must have a finding and some texts.
-func (r *withFlows) expect(question string, finding EvidenceFinding, failing bool, texts ...string) *Investigation {
+func (r *withFlows) expect(question string, want EvidenceFinding, failing bool, texts ...string) *Investigation {
 	r.t.Helper()
 	a := &Auditor{Past: r.memory}
 	found, err := a.Investigate(r.t.Context(), dialled(r.t.(*testing.T), question),
@@ -109,10 +108,10 @@ func (r *withFlows) expect(question string, finding EvidenceFinding, failing boo
 		r.t.Fatal(err)
 	}
 	e := found.Evidence
-	said := model.Text(e.Findings...)
-	if e.Finding != finding || e.Failing != failing ||
-		slices.ContainsFunc(texts, func(text string) bool { return !strings.Contains(said, text) }) {
-		r.t.Fatalf("%s: got %s, failing: %t, %q; want %s, %t, %q", question, e.Finding, e.Failing, said, finding, failing, texts)
+	text := finding.Text(e.Findings...)
+	if e.Finding != want || e.Failing != failing ||
+		slices.ContainsFunc(texts, func(text string) bool { return !strings.Contains(text, text) }) {
+		r.t.Fatalf("%s: got %s, failing: %t, %q; want %s, %t, %q", question, e.Finding, e.Failing, text, want, failing, texts)
 	}
 	return found
 }
@@ -296,7 +295,7 @@ func TestDNSLosesItsUpstream(t *testing.T) {
 		"client}").Replace(apiIngress("egress: [{toEntities: [cluster]}]")))
 	d := r.expect(client+" shop.example.com 443", None, false).Diagnosis
 	wantCauses(t, d, denied)
-	if d.Revert != "" || !strings.Contains(finding.Text(d.Findings...), "That is not enough") || !strings.Contains(finding.Text(d.Findings...), fmt.Sprint("revert ", closed)) {
+	if d.Revert != "" || !strings.Contains(said(d), "That is not enough") || !strings.Contains(said(d), fmt.Sprint("revert ", closed)) {
 		t.Errorf("a repair of the client alone is offered: %+v", d)
 	}
 }
@@ -360,7 +359,7 @@ func TestSettingsOfANodeAreChanges(t *testing.T) {
 	ended := r.setNode("two", func(j *eventpb.NodeJoined) { j.PolicyAuditMode, j.Labels = false, map[string]string{"rack": "7"} })
 	d := expectCauses(t, r.memory, client+" "+api2+" 8080", FindingBroken, ended).Diagnosis
 	const want = "node two changes policy-audit-mode=true to policy-audit-mode=false, gets the label rack=7"
-	if d.Causes[0].Text != want || d.Revert != "" || !strings.Contains(finding.Text(d.Findings...), "Start the agent of node two with --policy-audit-mode=true") {
+	if d.Causes[0].Text != want || d.Revert != "" || !strings.Contains(said(d), "Start the agent of node two with --policy-audit-mode=true") {
 		t.Errorf("got %+v", d)
 	}
 	err := (&Auditor{Past: r.memory}).EventsBetween(t.Context(), 0, r.Newest(), func(e Event) error {

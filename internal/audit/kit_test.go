@@ -18,6 +18,7 @@ import (
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/policy"
 	"github.com/varve-net/varve/projections"
+	"github.com/varve-net/varve/verdict/finding"
 )
 
 const testCluster = "test"
@@ -291,3 +292,6 @@ func named(words string) peerref.Name {
 	}
 	return n
 }
+
+// said returns the sentences of a diagnosis.
+func said(d *Diagnosis) string { return finding.Text(d.Findings...) }

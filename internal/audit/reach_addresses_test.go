@@ -78,7 +78,8 @@ func TestANameWithSomeDeniedAddresses(t *testing.T) {
 		expectAnswer(t, m, dialled(t, question), verdict.ResultAllowed, "") // an address that has expired does not count
 		deny := ", egressDeny: [{toCIDR: ['" + cidr + "']}]"
 		why := expectBlame(t, m, question, verdict.ResultSomeBackends, m.apply(webEgress(open+deny)))
-		if a := why.Answer; a.Name.Judged.String() != denied || a.Egress.Allowed || !strings.Contains(finding.Text(a.Conclusion...), "1 of the 3 addresses") {
+		text := finding.Text(why.Answer.Conclusion...)
+		if a := why.Answer; a.Name.Judged.String() != denied || a.Egress.Allowed || !strings.Contains(text, "1 of the 3 addresses") {
 			t.Errorf("%s is denied, but the answer is for %s: %s", denied, a.Name.Judged, finding.Text(a.Conclusion...))
 		}
 		m.apply(webEgress(toName + "]" + deny))

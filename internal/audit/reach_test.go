@@ -37,7 +37,8 @@ func expectAnswer(t *testing.T, m *memory, q Query, result verdict.Result, cavea
 		t.Fatalf("%s to %s: %v", q.From, q.To, err)
 	}
 	if a.Result != result || !strings.Contains(finding.Text(a.Assumptions...), caveat) {
-		t.Errorf("%s to %s: %s (%s) with the caveat %q; want %s with %q", q.From, q.To, a.Result, finding.Text(a.Conclusion...), finding.Text(a.Assumptions...), result, caveat)
+		t.Errorf("%s to %s: %s (%s) with the caveat %q; want %s with %q",
+			q.From, q.To, a.Result, finding.Text(a.Conclusion...), finding.Text(a.Assumptions...), result, caveat)
 	}
 }
 

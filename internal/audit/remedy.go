@@ -184,7 +184,8 @@ func (d *diagnoser) addRules(rules *AllowRules, q Query, ask asker) {
 func addDNSRules(rules *AllowRules, q Query, a *verdict.Answer, ask asker) {
 	for _, protocol := range []uint8{policy.ProtoUDP, policy.ProtoTCP} {
 		lookup := Query{Port: Port{Protocol: protocol, Number: dnsPort}, DNSName: a.Name.Asked}
-		query, err := ask(lookup.Between(peerref.Pair{From: q.From, To: peerref.OfService(dnsServiceOf(a))})) // no rule is offered without an answer
+		lookup.From, lookup.To = q.From, peerref.OfService(dnsServiceOf(a))
+		query, err := ask(lookup) // no rule is offered without an answer
 		if err != nil {
 			return
 		}

@@ -161,7 +161,7 @@ func TestNoRuleIsOfferedForAPortThatNeverAnswered(t *testing.T) {
 	r.connect(client, api2, 8081, dropped)
 	d := r.expect(clientToAPI, Dropped, false).Diagnosis
 	wantCauses(t, d, moved)
-	if d.Allow != nil || !strings.Contains(finding.Text(d.Findings...), "has never answered on port 8081") {
+	if d.Allow != nil || !strings.Contains(said(d), "has never answered on port 8081") {
 		t.Errorf("got %+v", d)
 	}
 	if d := r.expect(client+" "+api2+" 8081", Dropped, false).Diagnosis; d.Allow == nil {
@@ -180,7 +180,7 @@ func TestARemedyHasTheNodesOfAllReplicas(t *testing.T) {
 	r.apply(apiIngress("ingress: [{}]"))
 	setAuditMode(false)
 	d := r.expect(client+" "+api2+" 8080", Answered, false).Diagnosis
-	resetsBothNodes := strings.Count(finding.Text(d.Findings...), "--policy-audit-mode=true") == 2 && !strings.Contains(finding.Text(d.Findings...), "stays denied")
+	resetsBothNodes := strings.Count(said(d), "--policy-audit-mode=true") == 2 && !strings.Contains(said(d), "stays denied")
 	if len(d.Causes) != 1 || len(d.AlsoUndone) != 1 || !resetsBothNodes {
 		t.Errorf("got %+v", d)
 	}

@@ -8,7 +8,6 @@ import (
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/verdict"
-	"github.com/varve-net/varve/verdict/finding"
 )
 
 func (m *memory) configure(settings *eventpb.PolicyConfigured) log.Result {
@@ -19,10 +18,10 @@ func TestWhyNamesTheSettingForNodes(t *testing.T) {
 	const toNode, setting = "web 10.0.0.2 6443", "policyCIDRMatchMode"
 	m := shop(t)
 	isolates := m.apply(webEgress("egress: [{toCIDR: [10.0.0.0/24], toPorts: [{ports: [{port: '6443'}]}]}]"))
-	if text := finding.Text(expectCauses(t, m, toNode, FindingBroken, isolates).Diagnosis.Findings...); !strings.Contains(text, setting+"=nodes") {
+	if text := said(expectCauses(t, m, toNode, FindingBroken, isolates).Diagnosis); !strings.Contains(text, setting+"=nodes") {
 		t.Errorf("the setting is not named: %s", text)
 	}
-	if text := finding.Text(expectCauses(t, m, "web 10.0.0.2 22", FindingBroken, isolates).Diagnosis.Findings...); strings.Contains(text, setting) {
+	if text := said(expectCauses(t, m, "web 10.0.0.2 22", FindingBroken, isolates).Diagnosis); strings.Contains(text, setting) {
 		t.Errorf("the setting is named, but would not help: %s", text)
 	}
 
@@ -32,7 +31,7 @@ func TestWhyNamesTheSettingForNodes(t *testing.T) {
 
 	off := m.must(m.configure(new(eventpb.PolicyConfigured)))
 	d := expectCauses(t, m, toNode, FindingBroken, off).Diagnosis
-	if d.Revert != "" || !strings.Contains(finding.Text(d.Findings...), setting) || !strings.Contains(strings.ToLower(d.Causes[0].Diff), "cidrs") {
+	if d.Revert != "" || !strings.Contains(said(d), setting) || !strings.Contains(strings.ToLower(d.Causes[0].Diff), "cidrs") {
 		t.Errorf("got %+v, want the setting and its changed line, and no command", d)
 	}
 }
@@ -55,7 +54,7 @@ func TestWhyKnowsTheEntityIngress(t *testing.T) {
 	expectRole(t, m, "web db-2 80", on, "ingressEntity")
 
 	typo := m.must(m.configure(ingress(in("app", "typo"), namespace)))
-	if text := finding.Text(expectCauses(t, m, "web db-2 80", FindingBroken, typo).Diagnosis.Findings...); !strings.Contains(text, "ingressEntity") {
+	if text := said(expectCauses(t, m, "web db-2 80", FindingBroken, typo).Diagnosis); !strings.Contains(text, "ingressEntity") {
 		t.Errorf("the setting is not named: %s", text)
 	}
 }

@@ -19,7 +19,8 @@ func TestWhyAndBisectNameTheDeniedFamily(t *testing.T) {
 		printer := output.New(&out, io.Discard)
 		showBisect(printer, &varvev1.BisectResponse{Flips: []*varvev1.AuditFlip{flip}})
 		printer.Wide = true // the short answer has only the sentences of the findings
-		showWhy(printer, &varvev1.WhyResponse{Outcome: "denied", From: &varvev1.AuditParty{}, To: &varvev1.AuditParty{}, Flip: flip}, finding.Report{})
+		why := &varvev1.WhyResponse{Outcome: "denied", From: &varvev1.AuditParty{}, To: &varvev1.AuditParty{}, Flip: flip}
+		showWhy(printer, why, finding.Report{})
 		if strings.Count(out.String(), want) != 2 {
 			t.Errorf("want %q from both commands, got:\n%s", want, out.String())
 		}
