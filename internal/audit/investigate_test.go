@@ -108,10 +108,10 @@ func (r *withFlows) expect(question string, want EvidenceFinding, failing bool, 
 		r.t.Fatal(err)
 	}
 	e := found.Evidence
-	text := finding.Text(e.Findings...)
+	got := finding.Text(e.Findings...)
 	if e.Finding != want || e.Failing != failing ||
-		slices.ContainsFunc(texts, func(text string) bool { return !strings.Contains(text, text) }) {
-		r.t.Fatalf("%s: got %s, failing: %t, %q; want %s, %t, %q", question, e.Finding, e.Failing, text, want, failing, texts)
+		slices.ContainsFunc(texts, func(text string) bool { return !strings.Contains(got, text) }) {
+		r.t.Fatalf("%s: got %s, failing: %t, %q; want %s, %t, %q", question, e.Finding, e.Failing, got, want, failing, texts)
 	}
 	return found
 }
