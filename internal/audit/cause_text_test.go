@@ -103,11 +103,11 @@ func TestACauseSaysWhatChanged(t *testing.T) {
 		if got := why.FlipEvent.Act; !strings.HasSuffix(got, c.act) {
 			t.Errorf("why says %q, want %q", got, c.act)
 		}
-		// Bisect prints the text of the event. That of a node has other words.
+		// Bisect prints the details of the act. The text of a node's event has its own.
 		cause, _, err := a.FlipEvents(t.Context(), why.Flip)
 		_, details, _ := strings.Cut(c.act, "(")
-		if err != nil || (!changesNode(cause.Kind) && !strings.Contains(cause.Text, details)) {
-			t.Errorf("bisect says %q, %v; want %q in it", cause.Text, err, details)
+		if err != nil || (!changesNode(cause.Kind) && !strings.Contains(cause.Act, details)) {
+			t.Errorf("bisect says %q, %v; want %q in it", cause.Act, err, details)
 		}
 	}
 }

@@ -23,6 +23,7 @@ func TestDeleteNothing(t *testing.T) {
 	f := startFakeAgent(t)
 	f.on(v1c.EndpointServiceDeleteProcedure, &varvev1.DeleteEndpointResponse{})
 	f.on(v1c.PolicyServiceListProcedure, &varvev1.ListPoliciesResponse{})
+	f.on(v1c.NamespaceServiceListProcedure, &varvev1.ListNamespacesResponse{}) // it names the nodes that are behind
 	f.fail(v1c.PolicyServiceDeleteProcedure, connect.CodeNotFound, "does not exist")
 	for _, command := range []string{"endpoint delete web", "policy delete web", "policy delete cnp/default/web"} {
 		got := varve(t, f, "", strings.Fields(command)...)
