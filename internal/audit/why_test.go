@@ -101,7 +101,7 @@ denied: egress not isolated, ingress default deny
 4 endpoint-created: to: endpoint shop/db is created; to: endpoint shop/db gets identity 257; to: identity 257 is allocated
 5 policy-set: ingress: policy cnp/shop/guard isolates shop/db, and no rule allows the peer
 6 endpoint-updated: from: last change of endpoint shop/web; from: endpoint shop/web gets identity 258; from: identity 258 is allocated
-since 6: changes endpoint shop/web, labels app=intruder (label app from web to intruder)`},
+since 6: changes endpoint shop/web, labels app=intruder`},
 		{"after the policy's deletion", "shop/web", "shop/db", "8080", 7, `
 allowed: egress not isolated, ingress not isolated
 2 namespace-set: from: namespace shop gets its labels; to: namespace shop gets its labels
@@ -116,7 +116,7 @@ denied: egress not isolated, ingress default deny
 4 endpoint-created: to: endpoint shop/db is created; to: endpoint shop/db gets identity 257; to: identity 257 is allocated
 5 policy-set: ingress: policy cnp/shop/guard isolates shop/db, and no rule allows the peer
 6 endpoint-updated: from: last change of endpoint shop/web; from: endpoint shop/web gets identity 258; from: identity 258 is allocated
-since 6: changes endpoint shop/web, labels app=intruder (label app from web to intruder)`},
+since 6: changes endpoint shop/web, labels app=intruder`},
 		{"then thief, under the policy that was set again", "10.0.0.5", "shop/db", "8080", 10, `
 allowed: egress not isolated, ingress rule
 2 namespace-set: from: namespace shop gets its labels; to: namespace shop gets its labels
