@@ -50,6 +50,16 @@ type Key struct {
 	// Request is the request that a proxy saw. The zero Request means a flow of packets.
 	// The connection of a request is a flow of its own.
 	Request Request
+	// Dialled is zero if the client has dialled Dst itself, and where a node cannot know: at the server's node, and in
+	// older records.
+	Dialled Dialled
+}
+
+// Dialled is the Service that a client has asked for. Dst and Port are then those of the backend, or, if the node has
+// chosen none, those that the client has dialled.
+type Dialled struct {
+	Service string // "namespace/name"
+	Port    uint16 // the Service's own port, also if the client has dialled its node port
 }
 
 // Flow is a Key with the counts of a period.
@@ -72,6 +82,8 @@ type Flow struct {
 	Spread Spread
 	// Replies says what the server did with the connections. It is zero in older records.
 	Replies Replies
+	// Volume has what the connections have carried in the period of the row. It is zero in older records.
+	Volume Volume
 }
 
 // MaxPause is how long before a period readers look for a clean stop; see [Gap.Stopped].

@@ -58,7 +58,9 @@ func listing(t *testing.T, dir string) string {
 	if err != nil {
 		t.Fatal(err)
 	}
-	laterFields := strings.NewReplacer(fmt.Sprintf(" DstNames:[] Context:0 Spread:%+v Replies:%+v", Spread{}, Replies{}), "", " Stopped:false", "", " Stopped:true", "")
+	laterFields := strings.NewReplacer(
+		fmt.Sprintf(" DstNames:[] Context:0 Spread:%+v Replies:%+v Volume:%+v", Spread{}, Replies{}, Volume{}), "",
+		fmt.Sprintf(" Dialled:%+v", Dialled{}), "", " Stopped:false", "", " Stopped:true", "")
 	return laterFields.Replace(b.String())
 }
 

@@ -29,6 +29,8 @@ func (t *Tally) Add(other Tally) {
 // that no Tally counts is not known.
 type Replies struct {
 	Answered, Refused, Unanswered Tally
+	// Stalled counts answered connections whose data then went unacknowledged. Its time is that at which the last one stalled.
+	Stalled Tally
 	// AtServer says that the client is an endpoint of another node, which records these connections too.
 	AtServer bool
 }
@@ -38,6 +40,7 @@ func (r *Replies) Add(other *Replies) {
 	r.Answered.Add(other.Answered)
 	r.Refused.Add(other.Refused)
 	r.Unanswered.Add(other.Unanswered)
+	r.Stalled.Add(other.Stalled)
 	r.AtServer = r.AtServer || other.AtServer
 }
 
@@ -48,16 +51,19 @@ func (r *Replies) Failed() Tally {
 	return failed
 }
 
-// isLate reports whether a row has only replies. An earlier block has counted their connections.
-func (f *Flow) isLate() bool { return f.Count == 0 && f.Replies != Replies{} }
+// isLate reports whether a row has only replies or volume. An earlier block has counted their connections.
+func (f *Flow) isLate() bool {
+	return f.Count == 0 && (f.Replies != Replies{} || f.Volume != Volume{})
+}
 
-// AddReplies adds the Replies of a flow that [Store.Observe] has counted before.
+// AddReplies adds the Replies and the Volume of a flow that [Store.Observe] has counted before.
 func (s *Store) AddReplies(f *Flow, holder int) {
 	key := f.countKey()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if have := s.counts[key]; have != nil {
 		have.Replies.Add(&f.Replies)
+		have.Volume.Add(f.Volume)
 		return
 	}
 	if s.isFull(holder) {
@@ -117,7 +123,12 @@ func (f *Flow) decodeReplies(from *flowpb.Flow) {
 		}
 		return Tally{t.Count, f.LastNS - t.EarlierNs, f.LastRevision - log.Revision(t.EarlierRevisions)}
 	}
-	f.Replies = Replies{decode(from.Answered), decode(from.Refused), decode(from.Unanswered), from.AtServer}
+	f.Replies = Replies{
+		Answered:   decode(from.Answered),
+		Refused:    decode(from.Refused),
+		Unanswered: decode(from.Unanswered),
+		AtServer:   from.AtServer,
+	}
 	if from.AllAnswered {
 		f.Replies.Answered = f.allConnections()
 	}

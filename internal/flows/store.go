@@ -234,9 +234,11 @@ func (s *Store) Observe(f Flow, holder int) {
 	switch {
 	case ok && have.isLate():
 		f.Replies.Add(&have.Replies)
+		f.Volume.Add(have.Volume)
 		*have = f
 	case ok:
 		have.Replies.Add(&f.Replies)
+		have.Volume.Add(f.Volume)
 		have.LastNS, have.LastRevision = max(have.LastNS, f.LastNS), max(have.LastRevision, f.LastRevision)
 		have.Count += f.Count
 		have.LatencyNS += f.LatencyNS
