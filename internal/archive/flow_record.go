@@ -45,6 +45,15 @@ func (r *FlowRecord) Read(ctx context.Context, fromNS, toNS int64, flow func(*fl
 	return flows.ReadSummaries(r.summaries(ctx, sinceNS, toNS), fromNS, toNS, flow, gap)
 }
 
+// withLate is a [FlowRecord] that also returns the rows with a Count of 0.
+type withLate struct{ *FlowRecord }
+
+// Read implements [flows.Recording].
+func (r withLate) Read(ctx context.Context, fromNS, toNS int64, flow func(*flows.Flow) error, gap func(flows.Gap) error) error {
+	sinceNS := max(fromNS, 0) - int64(flows.MaxPause)
+	return flows.ReadSummariesWithLate(r.summaries(ctx, sinceNS, toNS), fromNS, toNS, flow, gap)
+}
+
 // Save writes the record into a new directory, which [flows.OpenReadOnly] can open. Its readers report a damaged object.
 func (r *FlowRecord) Save(ctx context.Context, dir string) error {
 	if err := os.Mkdir(dir, 0o700); err != nil {
@@ -150,6 +159,6 @@ func FlowOpener(store FlowStore) flows.OpenArchived {
 		}
 		record := all.Before(beforeNS)
 		span := record.Span()
-		return flows.Archived{Recording: record, FromNS: span.FromNS, ToNS: span.ToNS, Copied: AreCopies(store)}, nil
+		return flows.Archived{Recording: record, WithLate: withLate{record}, FromNS: span.FromNS, ToNS: span.ToNS, Copied: AreCopies(store)}, nil
 	}
 }

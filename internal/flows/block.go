@@ -137,10 +137,15 @@ func (b *block) flowsProto() *flowpb.Block {
 				QueryType: uint32(r.QueryType), Rcode: uint32(r.RCode), QueryString: uint32(r.Query),
 			}
 		}
+		out.DialledService, out.DialledPort = strings.add(f.Dialled.Service), uint32(f.Dialled.Port)
 		f.encodeReplies(out)
-		if f.isLate() {
+		f.Volume.encode(out)
+		switch {
+		case f.isTransfer():
+			pb.Transfers = append(pb.Transfers, out)
+		case f.isLate():
 			pb.Late = append(pb.Late, out)
-		} else {
+		default:
 			pb.Flows = append(pb.Flows, out)
 		}
 	}
@@ -173,7 +178,13 @@ const (
 	fieldFlows     = 8
 	fieldPacked    = 11
 	fieldLate      = 16
+	fieldTransfers = 17
 )
+
+// isRowField reports whether a field of a [flowpb.Block] has flows.
+func isRowField(field protowire.Number) bool {
+	return field == fieldFlows || field == fieldLate || field == fieldTransfers
+}
 
 // decodeHead reads all of a block but its flows, which is much faster. The block refers to raw until it is loaded.
 func decodeHead(raw []byte) (*block, error) {
@@ -184,7 +195,7 @@ func decodeHead(raw []byte) (*block, error) {
 		if size < 0 {
 			return nil, protowire.ParseError(size)
 		}
-		if field == fieldFlows || field == fieldLate {
+		if isRowField(field) {
 			flows++
 		} else if field != fieldStrings && field != fieldAddresses && field != fieldPacked {
 			head = append(head, rest[:size]...)
@@ -267,10 +278,14 @@ func (b *block) setFlows(pb *flowpb.Block) error {
 		}
 	}
 	texts := append([]string{""}, pb.Strings...)
-	b.flows = make([]Flow, len(pb.Flows)+len(pb.Late))
-	for i, f := range append(pb.Flows, pb.Late...) {
+	rows := slices.Concat(pb.Flows, pb.Late, pb.Transfers)
+	b.flows = make([]Flow, len(rows))
+	for i, f := range rows {
 		r := f.Request
-		indexes := []uint32{f.SourceName, f.DestinationName, r.GetProtocol(), r.GetMethod(), r.GetPath(), r.GetHost(), r.GetRule(), r.GetProblem()}
+		indexes := []uint32{
+			f.SourceName, f.DestinationName, f.DialledService,
+			r.GetProtocol(), r.GetMethod(), r.GetPath(), r.GetHost(), r.GetRule(), r.GetProblem(),
+		}
 		for _, index := range slices.Concat(indexes, f.Rules, f.DnsNames) {
 			if int(index) >= len(texts) {
 				return fmt.Errorf("flow %d: string %d of %d", i, index, len(pb.Strings))
@@ -289,7 +304,9 @@ func (b *block) setFlows(pb *flowpb.Block) error {
 					Rule: texts[r.GetRule()], Problem: texts[r.GetProblem()], QueryType: uint16(r.GetQueryType()), RCode: uint16(r.GetRcode()),
 					Query: Query(r.GetQueryString()),
 				},
+				Dialled: Dialled{texts[f.DialledService], uint16(f.DialledPort)},
 			},
+			Volume:    decodeVolume(f),
 			LatencyNS: int64(r.GetLatencyNs()),
 			FirstNS:   b.fromNS + int64(f.FirstNs), LastNS: b.fromNS + int64(f.LastNs), Count: f.Count,
 			FirstRevision: log.Revision(f.FirstRevision), LastRevision: log.Revision(f.FirstRevision + f.MoreRevisions),

@@ -143,10 +143,26 @@ func (f *Flow) client() client {
 
 // fit makes the rows of a block coarser where they are crowded, and removes those beyond its limits. It treats each
 // client by itself, so a flood costs the others nothing, also at the same server.
+// Transfers have the same limits again, so they cost the other rows nothing.
 func (b *block) fit() {
-	byClient := map[client][]*Flow{}
+	var connections, transfers []*Flow
 	for i := range b.flows {
-		f := &b.flows[i]
+		if f := &b.flows[i]; f.isTransfer() {
+			transfers = append(transfers, f)
+		} else {
+			connections = append(connections, f)
+		}
+	}
+	kept := b.fitRows(connections)
+	b.coarse = b.coarse || len(kept) < len(connections)
+	b.flows = append(kept, b.fitRows(transfers)...)
+	sortByAge(b.flows)
+}
+
+// fitRows returns what is left of some rows of the block.
+func (b *block) fitRows(rows []*Flow) []Flow {
+	byClient := map[client][]*Flow{}
+	for _, f := range rows {
 		byClient[f.client()] = append(byClient[f.client()], f)
 	}
 	type ranked struct {
@@ -154,8 +170,8 @@ func (b *block) fit() {
 		used int // by its client, up to this row
 	}
 	var all []ranked
-	for i := range b.flows {
-		who := b.flows[i].client()
+	for _, row := range rows {
+		who := row.client()
 		used := 0
 		for _, f := range coarsen(byClient[who]) {
 			used += f.size()
@@ -169,17 +185,15 @@ func (b *block) fit() {
 	for _, f := range all {
 		size += f.size()
 		if f.used > maxClientBytes || size > maxBlockBytes {
-			b.overflowed += f.Count
+			b.overflowed += f.events()
 		} else {
 			kept = append(kept, *f.Flow)
 		}
 	}
-	sortByAge(kept)
-	b.coarse = b.coarse || len(kept) < len(b.flows)
-	b.flows = kept
+	return kept
 }
 
-// coarsen returns the rows of one client without crowds. Allowed flows come first, and of those the most frequent.
+// coarsen returns the rows of one client without crowds. Allowed flows come first, and of those the most frequent or largest.
 func coarsen(rows []*Flow) []*Flow {
 	if len(rows) < smallCrowd {
 		return rows
@@ -200,6 +214,9 @@ func coarsen(rows []*Flow) []*Flow {
 	worth := func(f *Flow) uint64 {
 		if f.Verdict == Dropped {
 			return 0
+		}
+		if f.isTransfer() {
+			return f.Volume.Bytes()
 		}
 		return f.Count
 	}

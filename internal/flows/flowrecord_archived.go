@@ -15,7 +15,7 @@ var ErrBeforePeriod = errors.New("the node left before the period")
 // Archived returns a period of what the archive has of a node, until the node left or else until now. Without
 // archived flows the record is one gap. The error may be [ErrBeforePeriod].
 func (rs *ClusterRecords) Archived(ctx context.Context, node string, untilNS int64, period *varvev1.FlowPeriod) (*NodeRecord, error) {
-	archived := Archived{Recording: noFlows{}}
+	archived := Archived{Recording: noFlows{}, WithLate: noFlows{}}
 	if rs.ArchivedFlows != nil {
 		var err error
 		archived, err = rs.ArchivedFlows(ctx, node, math.MaxInt64)
@@ -79,6 +79,9 @@ func (s ownFlows) Read(ctx context.Context, fromNS, toNS int64, flow func(*Flow)
 		if err != nil {
 			return err
 		}
+		if s.withLate {
+			older.Recording = older.WithLate
+		}
 		endNS := max(older.ToNS, recordNS-1) // only the archive knows how an earlier machine has stopped
 		if err := older.Read(ctx, fromNS, min(toNS, endNS), flow, gap); err != nil || toNS <= endNS {
 			return err
@@ -94,18 +97,22 @@ func (s ownFlows) Read(ctx context.Context, fromNS, toNS int64, flow func(*Flow)
 	return s.Flows.ReadFast(ctx, fromNS, toNS, flow, gap)
 }
 
-// WithLateReplies makes Read also return the rows that have only replies, if the record is this node's.
+// WithLateReplies makes Read also return the rows that have only replies or volume.
 func (r *NodeRecord) WithLateReplies() {
-	if own, ok := r.source.(ownFlows); ok {
-		own.withLate = true
-		r.source = own
+	switch source := r.source.(type) {
+	case ownFlows:
+		source.withLate = true
+		r.source = source
+	case Archived:
+		r.source = source.WithLate
 	}
 }
 
-// WithAllReplies is like [NodeRecord.WithLateReplies], and adds the replies that were recorded after the period.
+// WithAllReplies is like [NodeRecord.WithLateReplies], and adds the replies that this node has recorded after the period.
 func (r *NodeRecord) WithAllReplies() {
+	r.WithLateReplies()
 	if own, ok := r.source.(ownFlows); ok {
-		own.withLate, own.after = true, true
+		own.after = true
 		r.source = own
 	}
 }

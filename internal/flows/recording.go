@@ -10,8 +10,9 @@ type Recording interface {
 // Archived is what a cluster's archive has of one node's flows.
 type Archived struct {
 	Recording
-	FromNS, ToNS int64 // the period of the flows; both are 0 if there are none
-	Copied       bool  // the flows are the voters' copies, and in no archive
+	WithLate     Recording // the same flows, and the rows with a Count of 0
+	FromNS, ToNS int64     // the period of the flows; both are 0 if there are none
+	Copied       bool      // the flows are the voters' copies, and in no archive
 }
 
 // OpenArchived opens those archived flows of a node whose summaries begin before a time. They may end after it.

@@ -56,6 +56,20 @@ func (f *Flow) isLate() bool {
 	return f.Count == 0 && (f.Replies != Replies{} || f.Volume != Volume{})
 }
 
+// isTransfer reports whether a late row has only volume or stalls.
+func (f *Flow) isTransfer() bool {
+	r := &f.Replies
+	return f.isLate() && r.Answered.Count+r.Refused.Count+r.Unanswered.Count == 0
+}
+
+// events returns how many events a record lacks without this row.
+func (f *Flow) events() uint64 {
+	if f.isLate() && f.Volume.Known() {
+		return 1
+	}
+	return f.Count
+}
+
 // AddReplies adds the Replies and the Volume of a flow that [Store.Observe] has counted before.
 func (s *Store) AddReplies(f *Flow, holder int) {
 	key := f.countKey()
@@ -66,11 +80,15 @@ func (s *Store) AddReplies(f *Flow, holder int) {
 		have.Volume.Add(f.Volume)
 		return
 	}
-	if s.isFull(holder) {
-		return
-	}
 	late := *f
 	late.Count = 0
+	if !late.isLate() {
+		return
+	}
+	if s.isFull(holder) {
+		s.overflowed += late.events()
+		return
+	}
 	late.FirstNS = max(f.LastNS, s.fromNS)
 	late.LastNS = late.FirstNS
 	s.counts[key] = &late
@@ -88,7 +106,7 @@ type ReplyQuery struct {
 	After bool
 }
 
-// ReadReplies is like [Store.ReadFinest]. It also returns the rows with a Count of 0, which have replies that came late.
+// ReadReplies is like [Store.ReadFinest]. It also returns the rows with a Count of 0, which have later replies and volume.
 func (s *Store) ReadReplies(ctx context.Context, q ReplyQuery, flow func(*Flow) error, gap func(Gap) error) error {
 	w := newWindow(q.FromNS, q.ToNS, flow, gap)
 	w.withLate, w.withAfter = true, q.After
@@ -113,6 +131,7 @@ func (f *Flow) encodeReplies(into *flowpb.Flow) {
 	}
 	into.Refused = encode(f.Replies.Refused)
 	into.Unanswered = encode(f.Replies.Unanswered)
+	into.Stalled = encode(f.Replies.Stalled)
 	into.AtServer = f.Replies.AtServer
 }
 
@@ -127,6 +146,7 @@ func (f *Flow) decodeReplies(from *flowpb.Flow) {
 		Answered:   decode(from.Answered),
 		Refused:    decode(from.Refused),
 		Unanswered: decode(from.Unanswered),
+		Stalled:    decode(from.Stalled),
 		AtServer:   from.AtServer,
 	}
 	if from.AllAnswered {
@@ -150,7 +170,7 @@ func flowsOfClient(raw []byte, client func(pod string) bool) []byte {
 		if kind == protowire.BytesType && field == fieldStrings {
 			texts = append(texts, contentOf(whole))
 		}
-		if kind == protowire.BytesType && (field == fieldFlows || field == fieldLate) {
+		if kind == protowire.BytesType && isRowField(field) {
 			index := sourceNameOf(contentOf(whole))
 			want, known := wanted[index]
 			if !known {

@@ -31,7 +31,7 @@ func (w *window) earlierReplies(f *Flow) error {
 	}
 	replies := f.Replies
 	var all Tally
-	for _, t := range []*Tally{&replies.Answered, &replies.Refused, &replies.Unanswered} {
+	for _, t := range []*Tally{&replies.Answered, &replies.Refused, &replies.Unanswered, &replies.Stalled} {
 		if t.LastNS < w.fromNS || t.LastNS > w.toNS {
 			*t = Tally{}
 		}
@@ -41,7 +41,7 @@ func (w *window) earlierReplies(f *Flow) error {
 		return nil
 	}
 	late := *f
-	late.Count, late.Replies = 0, replies
+	late.Count, late.Replies, late.Volume = 0, replies, Volume{}
 	late.FirstNS, late.FirstRevision = all.LastNS, all.Revision
 	late.LastNS, late.LastRevision = all.LastNS, all.Revision
 	return w.flow(&late)

@@ -118,7 +118,7 @@ func (s *Store) trim() (bool, error) {
 			b.flows = slices.DeleteFunc(b.flows, func(f Flow) bool {
 				drop := f.owner() == who
 				if drop {
-					b.overflowed += f.Count
+					b.overflowed += f.events()
 				}
 				return drop
 			})

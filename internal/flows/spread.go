@@ -97,7 +97,8 @@ func (f *Flow) join(other *Flow) {
 	}
 	sum.Spread = spreadOf(f, other)
 	sum.Replies.Add(&second.Replies)
-	if !second.isLate() {
+	sum.Volume.Add(second.Volume)
+	if !second.isLate() || sum.isTransfer() {
 		sum.FirstNS, sum.LastNS = min(f.FirstNS, other.FirstNS), max(f.LastNS, other.LastNS)
 		sum.LastRevision = max(f.LastRevision, other.LastRevision)
 		sum.Count, sum.LatencyNS = f.Count+other.Count, f.LatencyNS+other.LatencyNS
@@ -146,15 +147,18 @@ func sharedBits(a, b netip.Prefix) uint8 {
 type rowKey struct {
 	countKey
 	spread Spread
+	// Transfers keep rows of their own. So they have their own times and pods, and change no row that a replay reads.
+	transfer bool
 }
 
 func (f *Flow) rowKey() rowKey {
-	k := rowKey{f.countKey(), f.Spread}
+	k := rowKey{f.countKey(), f.Spread, f.isTransfer()}
 	if f.Context != 0 && f.SrcName != "" {
 		k.Src, k.SrcName = masked(f.Src, 0), workload.NameOf(f.SrcName)
 		k.spread.Varies, k.spread.SrcBits = k.spread.Varies&^VariesSrc, 0
 	}
-	if f.Context != 0 && f.DstName != "" && f.Replies.Failed().Count == 0 { // a backend that fails keeps its name
+	fails := f.Replies.Failed().Count+f.Replies.Stalled.Count > 0
+	if f.Context != 0 && f.DstName != "" && !fails { // a backend that fails keeps its name
 		k.Dst, k.DstName = masked(f.Dst, 0), workload.NameOf(f.DstName)
 		k.spread.Varies, k.spread.DstBits = k.spread.Varies&^VariesDst, 0
 	}

@@ -390,7 +390,7 @@ func (s *Store) writeUntil(now int64, must bool) error {
 	s.counts, s.held, s.requests = map[countKey]*Flow{}, map[int]int{}, requestShares{}
 	if err := s.append(b); err != nil {
 		for i := range b.flows {
-			s.overflowed += b.flows[i].Count
+			s.overflowed += b.flows[i].events()
 		}
 		return err
 	}

@@ -152,18 +152,24 @@ func (s *Summary) shrink(limit int) {
 			all = append(all, ranked{Flow: &b.flows[i], in: b})
 		}
 	}
-	slices.SortStableFunc(all, func(x, y ranked) int { return cmp.Compare(y.Count, x.Count) })
+	slices.SortStableFunc(all, func(x, y ranked) int {
+		return cmp.Or(cmp.Compare(y.Count, x.Count), cmp.Compare(y.Volume.Bytes(), x.Volume.Bytes()))
+	})
 	owned := map[owner]int{}
 	for i := range all {
 		all[i].rank = owned[all[i].owner()]
 		owned[all[i].owner()]++
+		if all[i].isLate() { // it displaces no connections
+			all[i].rank += len(all)
+		}
 	}
 	slices.SortStableFunc(all, func(x, y ranked) int { return cmp.Compare(x.rank, y.rank) })
 	for _, f := range all[limit:] {
-		f.in.overflowed, f.Count = f.in.overflowed+f.Count, 0
+		f.in.overflowed += f.events()
+		*f.Flow = Flow{}
 	}
 	for _, b := range s.blocks {
-		b.flows = slices.DeleteFunc(b.flows, func(f Flow) bool { return f.Count == 0 })
+		b.flows = slices.DeleteFunc(b.flows, func(f Flow) bool { return f.Count == 0 && !f.isLate() })
 	}
 	rebuild()
 }
@@ -275,7 +281,17 @@ func (s *Store) Summarise(ctx context.Context, afterNS int64, changed PolicyChan
 // ReadSummaries is like [Store.Read], for summaries that follow each other. One that comes with an error that wraps
 // log.ErrCorrupt is a gap; any other error ends the reading.
 func ReadSummaries(all iter.Seq2[*Summary, error], fromNS, toNS int64, flow func(*Flow) error, gap func(Gap) error) error {
+	return newWindow(fromNS, toNS, flow, gap).summaries(all)
+}
+
+// ReadSummariesWithLate is like [ReadSummaries]. It also returns the rows with a Count of 0, as [Store.ReadReplies] does.
+func ReadSummariesWithLate(all iter.Seq2[*Summary, error], fromNS, toNS int64, flow func(*Flow) error, gap func(Gap) error) error {
 	w := newWindow(fromNS, toNS, flow, gap)
+	w.withLate = true
+	return w.summaries(all)
+}
+
+func (w *window) summaries(all iter.Seq2[*Summary, error]) error {
 	for s, err := range all {
 		if errors.Is(err, log.ErrCorrupt) {
 			w.damage = err.Error()

@@ -47,6 +47,8 @@ type Block struct {
 	ResumesUnixNs int64 `protobuf:"varint,15,opt,name=resumes_unix_ns,json=resumesUnixNs,proto3" json:"resumes_unix_ns,omitempty"`
 	// Rows with a count of 0. They have replies to connections that an earlier block has counted.
 	Late []*Flow `protobuf:"bytes,16,rep,name=late,proto3" json:"late,omitempty"`
+	// Rows with a count of 0 that have only volume or stalls. Release cbdaf750 would read them as flows if they were in late.
+	Transfers []*Flow `protobuf:"bytes,17,rep,name=transfers,proto3" json:"transfers,omitempty"`
 	// The rest is only in summaries of format 2.
 	Packed        []byte   `protobuf:"bytes,11,opt,name=packed,proto3" json:"packed,omitempty"`  // a Block with strings, addresses and flows, compressed with zstd
 	Pieces        []*Piece `protobuf:"bytes,12,rep,name=pieces,proto3" json:"pieces,omitempty"`  // the details that it sums up; only on their node
@@ -166,6 +168,13 @@ func (x *Block) GetResumesUnixNs() int64 {
 func (x *Block) GetLate() []*Flow {
 	if x != nil {
 		return x.Late
+	}
+	return nil
+}
+
+func (x *Block) GetTransfers() []*Flow {
+	if x != nil {
+		return x.Transfers
 	}
 	return nil
 }
@@ -290,13 +299,22 @@ type Flow struct {
 	FirstPort       uint32 `protobuf:"varint,26,opt,name=first_port,json=firstPort,proto3" json:"first_port,omitempty"`
 	LastPort        uint32 `protobuf:"varint,27,opt,name=last_port,json=lastPort,proto3" json:"last_port,omitempty"`
 	// The fields of flows.Replies.
-	AllAnswered   bool   `protobuf:"varint,28,opt,name=all_answered,json=allAnswered,proto3" json:"all_answered,omitempty"` // in the place of answered: it has the count, the last time and the last revision of the flow
-	Answered      *Tally `protobuf:"bytes,29,opt,name=answered,proto3" json:"answered,omitempty"`
-	Refused       *Tally `protobuf:"bytes,30,opt,name=refused,proto3" json:"refused,omitempty"`
-	Unanswered    *Tally `protobuf:"bytes,31,opt,name=unanswered,proto3" json:"unanswered,omitempty"`
-	AtServer      bool   `protobuf:"varint,32,opt,name=at_server,json=atServer,proto3" json:"at_server,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	AllAnswered bool   `protobuf:"varint,28,opt,name=all_answered,json=allAnswered,proto3" json:"all_answered,omitempty"` // in the place of answered: it has the count, the last time and the last revision of the flow
+	Answered    *Tally `protobuf:"bytes,29,opt,name=answered,proto3" json:"answered,omitempty"`
+	Refused     *Tally `protobuf:"bytes,30,opt,name=refused,proto3" json:"refused,omitempty"`
+	Unanswered  *Tally `protobuf:"bytes,31,opt,name=unanswered,proto3" json:"unanswered,omitempty"`
+	AtServer    bool   `protobuf:"varint,32,opt,name=at_server,json=atServer,proto3" json:"at_server,omitempty"`
+	Stalled     *Tally `protobuf:"bytes,33,opt,name=stalled,proto3" json:"stalled,omitempty"`
+	// The fields of flows.Dialled.
+	DialledService uint32 `protobuf:"varint,34,opt,name=dialled_service,json=dialledService,proto3" json:"dialled_service,omitempty"` // index of a string
+	DialledPort    uint32 `protobuf:"varint,35,opt,name=dialled_port,json=dialledPort,proto3" json:"dialled_port,omitempty"`
+	// The fields of flows.Volume.
+	SentPackets     uint64 `protobuf:"varint,36,opt,name=sent_packets,json=sentPackets,proto3" json:"sent_packets,omitempty"`
+	SentBytes       uint64 `protobuf:"varint,37,opt,name=sent_bytes,json=sentBytes,proto3" json:"sent_bytes,omitempty"`
+	ReceivedPackets uint64 `protobuf:"varint,38,opt,name=received_packets,json=receivedPackets,proto3" json:"received_packets,omitempty"`
+	ReceivedBytes   uint64 `protobuf:"varint,39,opt,name=received_bytes,json=receivedBytes,proto3" json:"received_bytes,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *Flow) Reset() {
@@ -553,6 +571,55 @@ func (x *Flow) GetAtServer() bool {
 	return false
 }
 
+func (x *Flow) GetStalled() *Tally {
+	if x != nil {
+		return x.Stalled
+	}
+	return nil
+}
+
+func (x *Flow) GetDialledService() uint32 {
+	if x != nil {
+		return x.DialledService
+	}
+	return 0
+}
+
+func (x *Flow) GetDialledPort() uint32 {
+	if x != nil {
+		return x.DialledPort
+	}
+	return 0
+}
+
+func (x *Flow) GetSentPackets() uint64 {
+	if x != nil {
+		return x.SentPackets
+	}
+	return 0
+}
+
+func (x *Flow) GetSentBytes() uint64 {
+	if x != nil {
+		return x.SentBytes
+	}
+	return 0
+}
+
+func (x *Flow) GetReceivedPackets() uint64 {
+	if x != nil {
+		return x.ReceivedPackets
+	}
+	return 0
+}
+
+func (x *Flow) GetReceivedBytes() uint64 {
+	if x != nil {
+		return x.ReceivedBytes
+	}
+	return 0
+}
+
 // Tally counts the connections of a flow that had one result.
 type Tally struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -745,7 +812,7 @@ var File_internal_flows_flowpb_flow_proto protoreflect.FileDescriptor
 
 const file_internal_flows_flowpb_flow_proto_rawDesc = "" +
 	"\n" +
-	" internal/flows/flowpb/flow.proto\x12\rvarve.flow.v1\"\xee\x03\n" +
+	" internal/flows/flowpb/flow.proto\x12\rvarve.flow.v1\"\xa1\x04\n" +
 	"\x05Block\x12 \n" +
 	"\ffrom_unix_ns\x18\x01 \x01(\x03R\n" +
 	"fromUnixNs\x12\x1c\n" +
@@ -764,7 +831,8 @@ const file_internal_flows_flowpb_flow_proto_rawDesc = "" +
 	"lost_total\x18\n" +
 	" \x01(\x04R\tlostTotal\x12&\n" +
 	"\x0fresumes_unix_ns\x18\x0f \x01(\x03R\rresumesUnixNs\x12'\n" +
-	"\x04late\x18\x10 \x03(\v2\x13.varve.flow.v1.FlowR\x04late\x12\x16\n" +
+	"\x04late\x18\x10 \x03(\v2\x13.varve.flow.v1.FlowR\x04late\x121\n" +
+	"\ttransfers\x18\x11 \x03(\v2\x13.varve.flow.v1.FlowR\ttransfers\x12\x16\n" +
 	"\x06packed\x18\v \x01(\fR\x06packed\x12,\n" +
 	"\x06pieces\x18\f \x03(\v2\x14.varve.flow.v1.PieceR\x06pieces\x12\x16\n" +
 	"\x06coarse\x18\r \x01(\bR\x06coarse\x12\x16\n" +
@@ -772,7 +840,8 @@ const file_internal_flows_flowpb_flow_proto_rawDesc = "" +
 	"\x05Piece\x12\x18\n" +
 	"\asegment\x18\x01 \x01(\x03R\asegment\x12\x12\n" +
 	"\x04from\x18\x02 \x01(\x03R\x04from\x12\x0e\n" +
-	"\x02to\x18\x03 \x01(\x03R\x02to\"\xa7\b\n" +
+	"\x02to\x18\x03 \x01(\x03R\x02to\"\xb7\n" +
+	"\n" +
 	"\x04Flow\x12\x16\n" +
 	"\x06source\x18\x01 \x01(\rR\x06source\x12 \n" +
 	"\vdestination\x18\x02 \x01(\rR\vdestination\x12\x1f\n" +
@@ -811,7 +880,15 @@ const file_internal_flows_flowpb_flow_proto_rawDesc = "" +
 	"\n" +
 	"unanswered\x18\x1f \x01(\v2\x14.varve.flow.v1.TallyR\n" +
 	"unanswered\x12\x1b\n" +
-	"\tat_server\x18  \x01(\bR\batServer\"i\n" +
+	"\tat_server\x18  \x01(\bR\batServer\x12.\n" +
+	"\astalled\x18! \x01(\v2\x14.varve.flow.v1.TallyR\astalled\x12'\n" +
+	"\x0fdialled_service\x18\" \x01(\rR\x0edialledService\x12!\n" +
+	"\fdialled_port\x18# \x01(\rR\vdialledPort\x12!\n" +
+	"\fsent_packets\x18$ \x01(\x04R\vsentPackets\x12\x1d\n" +
+	"\n" +
+	"sent_bytes\x18% \x01(\x04R\tsentBytes\x12)\n" +
+	"\x10received_packets\x18& \x01(\x04R\x0freceivedPackets\x12%\n" +
+	"\x0ereceived_bytes\x18' \x01(\x04R\rreceivedBytes\"i\n" +
 	"\x05Tally\x12\x14\n" +
 	"\x05count\x18\x01 \x01(\x04R\x05count\x12\x1d\n" +
 	"\n" +
@@ -856,16 +933,18 @@ var file_internal_flows_flowpb_flow_proto_goTypes = []any{
 var file_internal_flows_flowpb_flow_proto_depIdxs = []int32{
 	2, // 0: varve.flow.v1.Block.flows:type_name -> varve.flow.v1.Flow
 	2, // 1: varve.flow.v1.Block.late:type_name -> varve.flow.v1.Flow
-	1, // 2: varve.flow.v1.Block.pieces:type_name -> varve.flow.v1.Piece
-	4, // 3: varve.flow.v1.Flow.request:type_name -> varve.flow.v1.Request
-	3, // 4: varve.flow.v1.Flow.answered:type_name -> varve.flow.v1.Tally
-	3, // 5: varve.flow.v1.Flow.refused:type_name -> varve.flow.v1.Tally
-	3, // 6: varve.flow.v1.Flow.unanswered:type_name -> varve.flow.v1.Tally
-	7, // [7:7] is the sub-list for method output_type
-	7, // [7:7] is the sub-list for method input_type
-	7, // [7:7] is the sub-list for extension type_name
-	7, // [7:7] is the sub-list for extension extendee
-	0, // [0:7] is the sub-list for field type_name
+	2, // 2: varve.flow.v1.Block.transfers:type_name -> varve.flow.v1.Flow
+	1, // 3: varve.flow.v1.Block.pieces:type_name -> varve.flow.v1.Piece
+	4, // 4: varve.flow.v1.Flow.request:type_name -> varve.flow.v1.Request
+	3, // 5: varve.flow.v1.Flow.answered:type_name -> varve.flow.v1.Tally
+	3, // 6: varve.flow.v1.Flow.refused:type_name -> varve.flow.v1.Tally
+	3, // 7: varve.flow.v1.Flow.unanswered:type_name -> varve.flow.v1.Tally
+	3, // 8: varve.flow.v1.Flow.stalled:type_name -> varve.flow.v1.Tally
+	9, // [9:9] is the sub-list for method output_type
+	9, // [9:9] is the sub-list for method input_type
+	9, // [9:9] is the sub-list for extension type_name
+	9, // [9:9] is the sub-list for extension extendee
+	0, // [0:9] is the sub-list for field type_name
 }
 
 func init() { file_internal_flows_flowpb_flow_proto_init() }
