@@ -44,6 +44,12 @@ func splitName(name string) (ref fsm.ServiceRef, before []string) {
 	return ref, labels[:n-2]
 }
 
+// ServiceAbove returns the service that has a DNS name, or whose pod has it; the zero value if there is none.
+func ServiceAbove(name string) fsm.ServiceRef {
+	ref, _ := splitName(strings.TrimSuffix(name, "."))
+	return ref
+}
+
 // serviceOfName returns the service for which a DNS name without the last dot stands; the zero value if there is none.
 func serviceOfName(name string) fsm.ServiceRef {
 	if ref, before := splitName(name); len(before) == 0 {

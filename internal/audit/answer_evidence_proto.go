@@ -32,6 +32,7 @@ func investigationResponse(view fsm.View, found *Investigation) *varvev1.WhyResp
 			Refused:      b.Refused.Count,
 			Unanswered:   b.Unanswered.Count,
 			Dropped:      b.Dropped.Count,
+			Stalled:      b.Stalled.Count,
 			WorkedUnixNs: b.Answered.LastNS,
 			Failing:      b.Failing,
 			Former:       b.Former,

@@ -20,7 +20,7 @@ const (
 func OutageAnswer(o *varvev1.Outage) {
 	first := finding.Outage{Kind: finding.OutageOpen, Link: linkOf(o.Links[0]), TimeNS: o.SinceUnixNs, Attempts: o.Attempts}
 	if !o.Open {
-		first.Kind, first.UntilNS = finding.OutageOver, o.LastUnixNs
+		first.Kind, first.UntilNS = finding.OutageOver, o.UntilUnixNs
 	}
 	all := finding.Of(first)
 	others := slices.DeleteFunc(slices.Clone(o.Links[1:]), func(l *varvev1.BrokenLink) bool { return l.Open != o.Open })
@@ -34,10 +34,14 @@ func OutageAnswer(o *varvev1.Outage) {
 	why := finding.DecodeReport(o.Why.GetFindings(), o.Why.GetDoubts())
 	brief := finding.Brief(why.All())
 	reasons := finding.In(brief, finding.Verdict, finding.Rule, finding.Failure)
+	reasons = slices.DeleteFunc(reasons, func(f finding.Finding) bool { return finding.Contains[finding.Partial](finding.Of(f)) })
 	if o.Why == nil {
 		reasons = finding.Of(finding.FailsElsewhere)
 	}
 	all = append(all, reasons[:min(len(reasons), maxReasons)]...)
+	if partial := o.Links[0].Partial; partial != nil {
+		all = append(all, finding.Decode(partial)...)
+	}
 	for _, f := range finding.In(brief, finding.Cause) {
 		all = append(all, finding.WithoutDiff(f))
 	}
@@ -49,7 +53,7 @@ func OutageAnswer(o *varvev1.Outage) {
 
 func linkOf(l *varvev1.BrokenLink) finding.Link {
 	f := finding.Link{Client: l.From, Server: l.To, Port: l.Port, Request: l.Refusal.GetText()}
-	if service, ok := strings.CutPrefix(l.To, "service:"); ok {
+	if service, ok := strings.CutPrefix(l.To, servicePrefix); ok {
 		f.Server, f.Service = "", service
 	}
 	return f

@@ -44,6 +44,24 @@ func (s *APIService) WhyByLog(ctx context.Context, req *varvev1.WhyRequest, atNS
 	return s.why(ctx, req, atNS, func(context.Context, EvidenceQuery) []*EvidenceRecord { return nil })
 }
 
+// NextFlipAt returns when the verdict first changed after a revision; 0 if it has not.
+func (s *APIService) NextFlipAt(ctx context.Context, req *varvev1.WhyRequest, after log.Revision) (int64, error) {
+	q, err := ParseQuery(req)
+	if err != nil {
+		return 0, err
+	}
+	newest := s.Past.Newest()
+	auditor, err := s.prepare(ctx, &q, newest)
+	if err != nil {
+		return 0, err
+	}
+	flip, err := auditor.NextFlip(ctx, q, after, newest)
+	if flip == nil {
+		return 0, err
+	}
+	return flip.TimeNS, err
+}
+
 func (s *APIService) why(ctx context.Context, req *varvev1.WhyRequest, atNS int64, flows EvidenceSource) (*varvev1.WhyResponse, error) {
 	q, err := ParseQuery(req)
 	if err != nil {

@@ -100,12 +100,18 @@ func (s *SeenEvidence) failureOf(rows []row) failure {
 		since = max(since, f.endpoint.Created)
 	}
 	consider := func(finding EvidenceFinding, t flows.Tally, workedNS int64, node string) {
+		if s.intermittentNS != 0 && finding != Dropped { // later answers do not end it
+			workedNS = min(workedNS, s.intermittentNS-1)
+		}
 		if t.LastNS > max(workedNS, f.last.LastNS) && t.Revision >= since {
 			f.finding, f.last, f.node = finding, t, node
 		}
 	}
 	h := historyOf(rows, cmp.Or(f.endpoint, new(fsm.Endpoint)).Node)
 	for _, r := range rows {
+		if r.Own || s.intermittentNS != 0 { // a server also waits in vain for a client that is gone
+			consider(Stalled, r.Stalled, h.worked, r.node)
+		}
 		if r.AtServer {
 			continue
 		}
@@ -128,9 +134,13 @@ func (s *SeenEvidence) failureOf(rows []row) failure {
 		consider(Dropped, drops, h.worked, h.dropped.node)
 		f.reason = h.dropped.Reason
 	}
-	f.sinceNS = f.last.LastNS
+	f.sinceNS = earlier(f.last.LastNS, s.intermittentNS)
 	for _, r := range rows {
-		if r.FailingSinceNS > max(h.worked, s.q.SinceNS) {
+		workedNS := h.worked
+		if f.finding == Unanswered && !r.AtServer { // other nodes may get through
+			workedNS = s.workedFor(r, &h)
+		}
+		if r.FailingSinceNS > max(workedNS, s.q.SinceNS) {
 			f.sinceNS = min(f.sinceNS, r.FailingSinceNS)
 		}
 	}

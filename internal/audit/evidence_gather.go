@@ -12,6 +12,7 @@ import (
 	"github.com/varve-net/varve/internal/flows"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/verdict"
+	"github.com/varve-net/varve/verdict/finding"
 )
 
 // EvidenceRequest is a question with its verdict.
@@ -60,6 +61,9 @@ type SeenEvidence struct {
 	found   bool
 	// masked has the drops at a server that came with the address of the client's node.
 	masked map[netip.AddrPort]*EvidenceGroup
+	// intermittentNS is when the servers began to fail now and then; 0: they do not.
+	intermittentNS int64
+	share          finding.Partial // zero unless some attempts succeed while others fail
 }
 
 // row is a Group of one node.
@@ -93,7 +97,9 @@ func GatherEvidence(ctx context.Context, source EvidenceSource, q EvidenceReques
 		query.ToNS = query.FromNS - 1
 		query.Patient, query.Probe = false, nil
 	}
+	s.intermittentNS = s.intermittentSince()
 	s.askOtherClients(ctx, source)
+	s.askForShare(ctx, source)
 	s.askForMasked(ctx, source)
 	return s, ctx.Err()
 }
@@ -137,7 +143,8 @@ func (s *SeenEvidence) askOtherClients(ctx context.Context, source EvidenceSourc
 	query, _ := s.query()
 	query = EvidenceQuery{AllClients: true, Protocol: query.Protocol, FromNS: s.q.UntilNS - int64(time.Hour), ToNS: query.ToNS}
 	for _, f := range s.failures() {
-		if f.finding != Refused && s.hasAnswered(f.server) {
+		mayBeDown := f.finding == Unanswered && f.endpoint == nil
+		if f.finding != Refused && !mayBeDown && s.hasAnswered(f.server) {
 			continue
 		}
 		query.Servers = append(query.Servers, f.at.Addr())
@@ -243,7 +250,7 @@ func (s *SeenEvidence) add(p period, records []*EvidenceRecord) error {
 func (s *SeenEvidence) markFormer(rows []row) error {
 	var candidates []*EvidenceGroup
 	for _, r := range rows {
-		if r.role == roleOther && r.Answered.Count > 0 {
+		if r.role == roleOther && r.Answered.Count > 0 && !r.Direct {
 			candidates = append(candidates, r.EvidenceGroup)
 		}
 	}
@@ -317,7 +324,7 @@ func (s *SeenEvidence) FailingElsewhere(ports ...uint16) (all []*EvidenceGroup) 
 	worked := s.Worked().LastNS
 	for _, r := range s.rows {
 		failed := max(r.Refused.LastNS, r.Unanswered.LastNS, r.Dropped.LastNS)
-		if r.role == roleOther && slices.Contains(ports, r.Server.Port()) && failed > max(worked, r.Answered.LastNS) {
+		if r.role == roleOther && !r.Direct && slices.Contains(ports, r.Server.Port()) && failed > max(worked, r.Answered.LastNS) {
 			all = append(all, r.EvidenceGroup)
 		}
 	}

@@ -60,10 +60,10 @@ type PathFault struct {
 
 // EvidenceKey is equal for the connections of a Group. [varvev1.ConnectionGroup] explains the fields.
 type EvidenceKey struct {
-	Own, AtServer, Several bool
-	Protocol               uint8
-	Server                 netip.AddrPort
-	Pod                    string
+	Own, AtServer, Several, Direct bool
+	Protocol                       uint8
+	Server                         netip.AddrPort
+	Pod                            string
 }
 
 // EvidenceGroup has the connections to one port of one server.
@@ -72,9 +72,14 @@ type EvidenceGroup struct {
 	Names                                  []string
 	Opened                                 uint64
 	Answered, Refused, Unanswered, Dropped flows.Tally
+	Stalled                                flows.Tally
 	Reason                                 abi.Reason // of the last drop
 	FailingSinceNS                         int64      // the first failure after the last answer; 0: none
 	NoFailureBeforeNS                      int64      // 0: there is no failure, or its time is not known
+	// Onsets are the recent times at which a connection has failed right after an answered one, ascending.
+	Onsets []int64
+
+	results []timedResult // the last ones, by time
 }
 
 // maxOtherGroups limits the groups of servers that a Query does not list.
@@ -164,7 +169,9 @@ func (c *EvidenceCollector) Add(f *flows.Flow) {
 	g.Answered.Add(c.clip(f, f.Replies.Answered))
 	g.Refused.Add(c.clip(f, f.Replies.Refused))
 	g.Unanswered.Add(c.clip(f, f.Replies.Unanswered))
+	g.Stalled.Add(c.clip(f, f.Replies.Stalled))
 	g.noteFailure(f, c.clip(f, f.Replies.Failed()))
+	g.noteResults(c.clip(f, f.Replies.Answered), c.clip(f, f.Replies.Failed()), c.clip(f, f.Replies.Stalled))
 }
 
 // noteFailure updates FailingSinceNS after a flow was added. Of a flow that has had answers too, only the last failure is known.
@@ -208,6 +215,11 @@ func IsStray(f *flows.Flow) bool {
 	return f.Untracked || f.Reason == abi.NotMasqueraded || f.Reason == abi.ICMPUnsolicited
 }
 
+// IsDirect reports whether a node has dialled its own pod without a service, as the kubelet does for its probes.
+func IsDirect(f *flows.Flow) bool {
+	return f.SrcIdentity == abi.IdentityHost && f.DstName != "" && f.Dialled == flows.Dialled{}
+}
+
 // groupOf returns nil for a flow that does not count.
 func (c *EvidenceCollector) groupOf(f *flows.Flow) *EvidenceGroup {
 	several := f.Spread.Varies&flows.VariesDst != 0
@@ -219,6 +231,7 @@ func (c *EvidenceCollector) groupOf(f *flows.Flow) *EvidenceGroup {
 		Own:      f.SrcName == c.query.Pod && f.Spread.Varies&flows.VariesSrc == 0,
 		AtServer: f.Replies.AtServer,
 		Several:  several,
+		Direct:   IsDirect(f),
 		Protocol: f.Protocol,
 		Server:   netip.AddrPortFrom(f.Dst, f.Port),
 		Pod:      f.DstName,

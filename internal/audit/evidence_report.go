@@ -31,6 +31,7 @@ const (
 	DNS         EvidenceFinding = "dns"
 	OldAddress  EvidenceFinding = "old-address"
 	MTU         EvidenceFinding = "mtu"
+	Stalled     EvidenceFinding = "stalled"
 )
 
 // EvidenceReport is the evidence for a question. [varvev1.AuditEvidence] explains the fields.
@@ -58,6 +59,7 @@ type BackendEvidence struct {
 	Name, Node                             string
 	Address                                netip.AddrPort
 	Answered, Refused, Unanswered, Dropped flows.Tally
+	Stalled                                flows.Tally
 	Failing, Former                        bool
 }
 
@@ -99,8 +101,11 @@ func (s *SeenEvidence) Report() *EvidenceReport {
 			r.wrong = append(r.wrong, f.server.workload())
 		}
 	}
-	if others := len(failures) - 1; others > 0 {
+	if others := len(failures) - 1; others > 0 && s.intermittentNS == 0 {
 		r.Explain(finding.OtherBackends{Count: uint64(others)})
+	}
+	if s.share.Failed > 0 && (r.Failing || s.q.Answer.Refused()) {
+		r.Explain(s.share)
 	}
 	if passed, ok := s.passedAnyway(); ok {
 		f := finding.PassesDenied{TimeNS: passed.Answered.LastNS}
@@ -135,6 +140,8 @@ func (s *SeenEvidence) explain(f failure) (EvidenceFinding, finding.Finding) {
 	about := func(kind finding.Kind[finding.ServerFault]) finding.Finding {
 		return finding.ServerFault{Kind: kind, Server: server, Port: port}
 	}
+	isOutside := f.endpoint == nil || f.endpoint.Cluster() != ""
+	answersOthers := s.lastAnswer(f.at) > f.sinceNS+clockSlack
 	switch {
 	case f.finding == Dropped && f.reason.ByPolicy() && f.node == recorded.Node:
 		return Dropped, about(finding.CNIDrops)
@@ -144,15 +151,26 @@ func (s *SeenEvidence) explain(f failure) (EvidenceFinding, finding.Finding) {
 			drop.Kind = finding.DropsAllowed
 		}
 		return Dropped, drop
+	case !isOutside && s.q.View.Condition(f.endpoint.Node).Dead:
+		return Unreachable, finding.Loss{Kind: finding.NodeDead, Server: server, Port: port, Nodes: []string{f.endpoint.Node}}
+	case f.finding == Stalled:
+		if fault, ok := s.brokenPath(); ok {
+			return findingOf(fault), fault
+		}
+		return Stalled, about(finding.Stalls)
 	case s.isLost(f):
 		return s.explainLoss(f)
 	case s.isStranger(f):
 		return Stranger, about(finding.Stranger)
+	case f.finding == Refused && answersOthers:
+		return Refused, about(finding.RefusesSome)
 	case f.finding == Refused && f.endpoint == nil:
 		return Refused, about(finding.Rejected)
 	case f.finding == Refused:
 		return Refused, about(finding.NoListener)
-	case f.endpoint == nil || f.endpoint.Cluster() != "":
+	case isOutside && answersOthers:
+		return Unanswered, about(finding.IgnoresSome)
+	case isOutside:
 		return Unanswered, about(finding.NoReply)
 	}
 	return Unanswered, about(finding.MuteServer)
@@ -197,7 +215,13 @@ func (s *SeenEvidence) addCounts(r *EvidenceReport, failures []failure) {
 		b.Dropped.Add(x.Dropped)
 		sum.Opened += x.Opened
 	}
+	for _, x := range rows {
+		if b := byServer[EvidenceKey{Pod: x.Pod, Server: x.Server}]; b != nil && x.Stalled.Count > b.Stalled.Count {
+			b.Stalled = x.Stalled // both nodes may have seen it
+		}
+	}
 	for _, b := range byServer {
+		sum.Stalled.Add(b.Stalled)
 		r.Backends = append(r.Backends, *b)
 		sum.Answered.Add(b.Answered)
 		sum.Refused.Add(b.Refused)
@@ -278,6 +302,7 @@ func (s *SeenEvidence) counts(sum *EvidenceGroup, worked flows.Tally, rows []row
 		add(finding.CountNoReply, sum.Unanswered)
 	}
 	add(finding.CountDropped, sum.Dropped)
+	add(finding.CountStalled, sum.Stalled)
 	failedEarlier := func(x row) bool {
 		return x.Refused.Count+x.Unanswered.Count+x.Dropped.Count > 0 && x.NoFailureBeforeNS <= sum.Answered.LastNS
 	}

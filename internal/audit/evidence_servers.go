@@ -45,6 +45,7 @@ type servers struct {
 	port      uint16
 	name      string // by which the client knows further addresses
 	world     bool   // each address outside counts
+	service   bool   // a service is dialled
 	dialled   netip.Addr
 	vacant    netip.AddrPort // what is dialled, if that is in a node's range and no pod has it
 }
@@ -60,6 +61,7 @@ func serversOf(q *EvidenceRequest) *servers {
 	}
 	switch {
 	case a.Service != nil: // a flow has a service's address if varve has not translated it
+		all.service = true
 		x, _ := q.View.Service(a.Service.Ref)
 		if x != nil {
 			all.addAddresses(slices.Concat(x.ClusterIPs, x.LoadBalancerIPs, x.ExternalIPs), a.Service.Port)
@@ -120,7 +122,7 @@ func (all *servers) roleOf(g *EvidenceGroup, view fsm.View) role {
 	_, listed := all.endpoints[s]
 	outside := g.Pod == "" && s.port == all.port
 	switch {
-	case all.dialled.IsValid() && all.dialled.Is4() != g.Server.Addr().Is4():
+	case all.dialled.IsValid() && all.dialled.Is4() != g.Server.Addr().Is4(), all.service && g.Direct:
 		return roleOther
 	case listed && !g.Several, outside && (all.world || slices.Contains(g.Names, all.name)):
 		return roleCurrent

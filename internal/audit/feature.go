@@ -55,6 +55,8 @@ func (Feature) Routes(a *feature.API) {
 		AllNodes: a.Use[*flows.GatherNodes](),
 		Why:      audits.WhyAt,
 		WhyByLog: audits.WhyByLog,
+		NextFlip: audits.NextFlipAt,
+		Reached:  a.Reach,
 	}
 	a.Handle(varvev1connect.NewOutageServiceHandler(outages, a.Options))
 	a.Provide(outages)

@@ -21,8 +21,7 @@ const (
 
 var (
 	descOutages = metrics.Gauge("outages_open",
-		"Entries of `varve audit outages` that last and have had an attempt in the last 5 minutes, "+
-			"by the namespace of each end. Only the leader has them.", "in_namespace", "kind")
+		"Entries of `varve audit outages` that last, by the namespace of each end. Only the leader has them.", "in_namespace", "kind")
 	descOutagesComplete = metrics.Gauge("outages_complete",
 		"1 if the leader has had the flows of all nodes for varve_outages_open; else 0.")
 )

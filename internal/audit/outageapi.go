@@ -21,7 +21,9 @@ import (
 	"github.com/varve-net/varve/internal/kit/api/states"
 	"github.com/varve-net/varve/internal/kit/coverage"
 	"github.com/varve-net/varve/internal/kit/past"
+	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/policy"
+	"github.com/varve-net/varve/verdict"
 	"github.com/varve-net/varve/verdict/finding"
 )
 
@@ -38,6 +40,11 @@ type OutageService struct {
 	AllNodes *flows.GatherNodes
 	// Why answers for a time, or for the present if that is 0. WhyByLog reads no flows.
 	Why, WhyByLog func(ctx context.Context, req *varvev1.WhyRequest, atNS int64) (*varvev1.WhyResponse, error)
+	// NextFlip returns when the verdict next changed after a revision; 0 if it has not.
+	NextFlip func(ctx context.Context, req *varvev1.WhyRequest, after log.Revision) (int64, error)
+	Reached  func() []*varvev1.ReachedNode // may be nil
+
+	earlier checkpoints
 }
 
 // List implements OutageService.
@@ -50,6 +57,7 @@ func (s *OutageService) List(
 	}
 	out := new(varvev1.ListOutagesResponse)
 	all, hasFlows := links{}, false
+	var paths []brokenPath
 	out.Coverage, err = flows.Gather(ctx, s.AllNodes, flows.GatherQuery[*varvev1.LinksResponse]{
 		Period: period,
 		Local:  s.read,
@@ -60,7 +68,10 @@ func (s *OutageService) List(
 			}
 			return resp.Msg, nil
 		},
-		Take: func(_ string, answer *varvev1.LinksResponse) {
+		Take: func(node string, answer *varvev1.LinksResponse) {
+			for _, fault := range answer.Faults {
+				paths = append(paths, brokenPath{node, fault})
+			}
 			all.merge(answer.Links)
 			hasFlows = hasFlows || answer.HasFlows
 			if req.Msg.Namespace == "" && access.LimitFrom(ctx) == nil {
@@ -71,7 +82,7 @@ func (s *OutageService) List(
 	if err != nil {
 		return nil, err
 	}
-	x := &examiner{OutageService: s, all: all, untilNS: out.Coverage.ToUnixNs, present: period.ToUnixNs == 0}
+	x := &examiner{OutageService: s, all: all, fromNS: period.FromUnixNs, untilNS: out.Coverage.ToUnixNs, present: period.ToUnixNs == 0}
 	if req.Msg.OnlyNew {
 		x.newSinceNS = period.FromUnixNs
 	}
@@ -83,7 +94,10 @@ func (s *OutageService) List(
 	out.Outages = x.outages()
 	out.NeverWorked += x.neverWorked
 	gaps := slices.Concat(coverage.Gaps(out.Coverage), x.unexamined, s.States.Stale(), blindRecorder(out, hasFlows))
-	out.Doubts = finding.Encode(gaps...)
+	out.Doubts = finding.Encode(append(gaps, unexplainedPaths(paths, x.found, out.Coverage)...)...)
+	if recorded.Log(view) {
+		out.Findings = finding.Encode(finding.OnlyDrops)
+	}
 	return connect.NewResponse(out), nil
 }
 
@@ -167,6 +181,14 @@ func isWanted(ctx context.Context, view fsm.View, namespace string, l *varvev1.L
 	if addr, err := netip.ParseAddr(l.To); err == nil {
 		for _, x := range view.ServicesWithAddress(addr) {
 			server = x.Ref.String()
+		}
+	}
+	if ref := verdict.ServiceAbove(l.To); isLookup(l) && ref != (fsm.ServiceRef{}) {
+		server = ref.String()
+	}
+	for _, x := range l.Runs[len(l.Runs)-1].Services {
+		if !strings.Contains(server, "/") { // a node port, or a backend outside
+			server = x.Name
 		}
 	}
 	inNamespace := namespace == "" || strings.HasPrefix(l.From, namespace+"/") || strings.HasPrefix(server, namespace+"/")

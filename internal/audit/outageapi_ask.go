@@ -1,6 +1,7 @@
 package audit
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -11,6 +12,7 @@ import (
 	"github.com/varve-net/varve/internal/kit/past"
 	"github.com/varve-net/varve/internal/kit/peerref"
 	"github.com/varve-net/varve/internal/kit/workload"
+	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/verdict"
 	"github.com/varve-net/varve/verdict/finding"
 )
@@ -19,6 +21,12 @@ import (
 func (x *examiner) explain(ctx context.Context, l *varvev1.LinkHistory, r *varvev1.FailureRun) (*broken, error) {
 	if !x.mayBeOutage(l, r) {
 		return nil, nil
+	}
+	if r.LastUnixNs < x.fromNS { // it counts only if it has lasted into the period
+		b, err := x.ask(ctx, l, r, x.fromNS)
+		if b == nil || b.kind() == "address" { // a client that has stopped to dial an old address has caught up
+			return nil, err
+		}
 	}
 	if r == l.Runs[len(l.Runs)-1] {
 		b, err := x.ask(ctx, l, r, x.untilNS)
@@ -31,24 +39,42 @@ func (x *examiner) explain(ctx context.Context, l *varvev1.LinkHistory, r *varve
 			return b, nil
 		}
 	}
-	if r.ByLog { // the log may have had the repair a moment before the last drop
-		return x.ask(ctx, l, r, max(r.FromUnixNs, r.LastUnixNs-outageClockSlack))
+	if r.Silent && r.RecoveredUnixNs == 0 { // nothing shows that the client still needed it
+		return nil, nil
 	}
-	return x.ask(ctx, l, r, r.LastUnixNs)
+	atNS := r.LastUnixNs
+	if r.ByLog { // the log may have had the repair a moment before the last drop
+		atNS = max(r.FromUnixNs, r.LastUnixNs-outageClockSlack)
+	}
+	b, err := x.ask(ctx, l, r, atNS)
+	if b == nil {
+		return nil, err
+	}
+	b.UntilUnixNs, err = x.endOf(ctx, b, r)
+	return b, err
+}
+
+// endOf returns when the cause of a link's failures was undone, or else when a connection worked again. Without either, the
+// client or the server is gone, and it is the time of the last failure.
+func (x *examiner) endOf(ctx context.Context, b *broken, r *varvev1.FailureRun) (ns int64, err error) {
+	if isDenied(b.why) {
+		ns, err = x.NextFlip(ctx, b.question, log.Revision(b.why.Revision))
+	}
+	ns = cmp.Or(ns, r.RecoveredUnixNs)
+	return min(max(ns, b.LastUnixNs), x.untilNS), ignoreDamage(ctx, ignoreAbsent(err))
 }
 
 // ask returns nil unless the link fails at a time, and has done so since the end of a run or longer.
 func (x *examiner) ask(ctx context.Context, l *varvev1.LinkHistory, r *varvev1.FailureRun, atNS int64) (*broken, error) {
 	req, err := x.question(ctx, l, r, atNS)
-	if err != nil {
+	if req == nil {
 		return nil, err
 	}
 	if b := x.follow(ctx, l, r, req, atNS); b != nil {
 		return b, nil
 	}
 	why, err := x.Why(ctx, req, atNS)
-	onlyProbesKnow := err == nil && finding.Has(finding.Decode(why.Findings...), finding.Lost)
-	if onlyProbesKnow && x.present && atNS == x.untilNS {
+	if err == nil && onlyProbesKnow(why, r) && x.present && atNS == x.untilNS {
 		why, err = x.Why(ctx, req, 0)
 	}
 	if errors.Is(err, past.ErrAbsent) {
@@ -58,7 +84,7 @@ func (x *examiner) ask(ctx context.Context, l *varvev1.LinkHistory, r *varvev1.F
 		return nil, err
 	}
 	b := newBroken(l, r, req, why, atNS)
-	if b.SinceUnixNs > r.LastUnixNs+outageClockSlack {
+	if b.SinceUnixNs > r.LastUnixNs+outageClockSlack || (r.Silent && !b.explainsSilence()) {
 		return nil, nil
 	}
 	switch {
@@ -71,6 +97,12 @@ func (x *examiner) ask(ctx context.Context, l *varvev1.LinkHistory, r *varvev1.F
 		x.lookBack(ctx, b, req)
 	}
 	return b, ctx.Err()
+}
+
+// onlyProbesKnow reports whether an answer without probes may lack the reason.
+func onlyProbesKnow(why *varvev1.WhyResponse, r *varvev1.FailureRun) bool {
+	all := finding.Decode(why.Findings...)
+	return finding.Has(all, finding.Lost) || finding.Has(all, finding.Stalls) || (r.Silent && !isDenied(why))
 }
 
 // follow returns a link that the log alone shows to have a known cause, or nil. So a large outage takes little time.
@@ -125,7 +157,7 @@ func (x *examiner) lookBack(ctx context.Context, b *broken, req *varvev1.WhyRequ
 		before, err = x.Why(ctx, earlier, b.SinceUnixNs-1)
 	}
 	if err == nil && before.Service != nil { // else nothing is known to have worked
-		b.To, b.used = "service:"+before.Service.Name, before.Evidence
+		b.To, b.used = servicePrefix+before.Service.Name, before.Evidence
 	}
 }
 

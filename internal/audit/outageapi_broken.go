@@ -8,25 +8,30 @@ import (
 
 	"github.com/varve-net/varve/api/findingpb"
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/internal/kit/api/convert"
 	"github.com/varve-net/varve/internal/kit/workload"
 	"github.com/varve-net/varve/verdict"
 	"github.com/varve-net/varve/verdict/finding"
 )
 
+const servicePrefix = "service:"
+
 // broken is a link that fails, with the answer that says why.
 type broken struct {
 	*varvev1.BrokenLink
+	question    *varvev1.WhyRequest
 	why         *varvev1.WhyResponse
 	askedNS     int64
 	cause       *varvev1.AuditEvent    // nil: no change is known to be behind it
 	used        *varvev1.AuditEvidence // says whether the client has used the link
 	follows     bool                   // why lacks evidence; another link with the same cause has it
 	uninspected bool                   // see [examiner.wasUninspected]
+	others      []*varvev1.BrokenLink  // see [broken.links]
 	replaced    bool                   // see [examiner.missesSuccessor]
 }
 
 func newBroken(l *varvev1.LinkHistory, r *varvev1.FailureRun, req *varvev1.WhyRequest, why *varvev1.WhyResponse, atNS int64) *broken {
-	b := &broken{why: why, askedNS: atNS, used: why.Evidence}
+	b := &broken{question: req, why: why, askedNS: atNS, used: why.Evidence}
 	b.BrokenLink = &varvev1.BrokenLink{
 		From:       workload.NameOf(r.Client),
 		To:         cmp.Or(workload.NameOf(r.Server), r.Address),
@@ -38,9 +43,16 @@ func newBroken(l *varvev1.LinkHistory, r *varvev1.FailureRun, req *varvev1.WhyRe
 	if why.From.GetEndpoint() == "" && why.From.GetNode() != "" {
 		b.From = "node:" + why.From.Node
 	}
+	if partial, ok := finding.First[finding.Partial](finding.Decode(why.Findings...)); ok {
+		b.Partial = finding.Encode(partial)[0]
+	}
 	switch {
+	case isLookup(l) && verdict.NameOfService(verdict.ServiceAbove(l.To)) == l.To+".":
+		b.To = servicePrefix + verdict.ServiceAbove(l.To).String()
+	case len(r.Services) > 0:
+		b.To, b.Port = dialledEnd(l, r.Services[0])
 	case why.Service != nil:
-		b.To = "service:" + why.Service.Name
+		b.To = servicePrefix + why.Service.Name
 	case r.Server == "" && why.To.GetEndpoint() == "" && why.To.GetNode() != "":
 		b.To = "node:" + why.To.Node
 	case r.Server == "" && r.Name != "":
@@ -51,8 +63,45 @@ func newBroken(l *varvev1.LinkHistory, r *varvev1.FailureRun, req *varvev1.WhyRe
 	} else if isDenied(why) {
 		b.cause = why.Flip.GetEvent()
 	}
-	b.SinceUnixNs = cmp.Or(b.since(), l.Runs[0].FromUnixNs)
+	b.SinceUnixNs = cmp.Or(b.since(), r.FromUnixNs)
+	if b.cause == nil && !isDenied(why) && b.SinceUnixNs < why.Evidence.GetFromUnixNs()+longestRemission {
+		b.SinceUnixNs = min(b.SinceUnixNs, r.FromUnixNs) // the evidence does not go back far enough
+	}
+	if r.Silent {
+		b.LastUnixNs = b.SinceUnixNs
+	}
 	return b
+}
+
+func dialledEnd(l *varvev1.LinkHistory, x *varvev1.DialledService) (to, port string) {
+	return servicePrefix + x.Name, convert.PortText(uint8(l.Protocol), uint16(x.Port))
+}
+
+// count takes the runs of the link since it broke.
+func (b *broken) count(l *varvev1.LinkHistory, runs []*varvev1.FailureRun) {
+	b.Attempts = attemptsOf(runs)
+	for _, r := range runs {
+		for _, x := range r.Services {
+			if to, port := dialledEnd(l, x); to != b.To || port != b.Port {
+				other := &varvev1.BrokenLink{From: b.From, To: to, Port: port, Attempts: x.Attempts, Server: b.Server, Refusal: b.Refusal}
+				b.others = append(b.others, other)
+			}
+		}
+	}
+}
+
+// links returns the link, and one for each further service through which the client has failed at the same backends.
+func (b *broken) links() []*varvev1.BrokenLink {
+	for _, l := range b.others {
+		l.Open, l.SinceUnixNs, l.LastUnixNs, l.UntilUnixNs = b.Open, b.SinceUnixNs, b.LastUnixNs, b.UntilUnixNs
+		b.Attempts -= min(l.Attempts, b.Attempts)
+	}
+	return append([]*varvev1.BrokenLink{b.BrokenLink}, b.others...)
+}
+
+// explainsSilence reports whether the client would fail without a flow, or its node has lost the server's.
+func (b *broken) explainsSilence() bool {
+	return b.why.Reason == string(verdict.ResultNoService) || b.why.Evidence.GetFinding() == string(Unreachable)
 }
 
 // since returns when the link broke; 0 if the answer does not know.
@@ -70,6 +119,9 @@ func (b *broken) since() int64 {
 // workedBefore reports whether this client has used the link before it broke. first is the first run since then.
 func (b *broken) workedBefore(l *varvev1.LinkHistory, first *varvev1.FailureRun) bool {
 	answered := l.FirstAnsweredUnixNs != 0 && l.FirstAnsweredUnixNs < b.LastUnixNs
+	if first.Silent || isLookup(l) { // their nodes report only such links
+		return true
+	}
 	onlyLogKnows := b.used.GetWorkedUnixNs() == 0 || b.Refusal != nil // evidence is about all requests
 	if l.Request == neverWorked {
 		return b.uninspected
@@ -99,6 +151,8 @@ func (b *broken) lasts(l *varvev1.LinkHistory, untilNS int64) bool {
 			least = 2 * minLength
 		}
 		return b.Attempts > minAttempts && length >= least
+	case b.Attempts == 0: // its node has waited long enough
+		return true
 	case !isFact, topic == "endpoint" && b.kind() == "policy":
 		return true
 	case b.Open && l.LastAnsweredUnixNs < b.LastUnixNs:
@@ -109,6 +163,9 @@ func (b *broken) lasts(l *varvev1.LinkHistory, untilNS int64) bool {
 
 // kind returns [varvev1.Outage.Kind].
 func (b *broken) kind() string {
+	if b.deadNode() != "" {
+		return "node"
+	}
 	switch verdict.Result(b.why.Reason) {
 	case verdict.ResultNoEndpoint:
 		return "address"
@@ -127,6 +184,8 @@ func (b *broken) kind() string {
 		return "address"
 	case found == Dropped:
 		return "node"
+	case found == Stalled:
+		return "transfer"
 	case found == Stranger, b.cause != nil:
 		return "service"
 	case len(b.place().Nodes) > 1:
@@ -135,28 +194,47 @@ func (b *broken) kind() string {
 	return "server"
 }
 
-// place returns where an allowed connection ends.
+// place returns where an allowed connection ends. For a lookup that fails, it is where the query does.
 func (b *broken) place() *findingpb.Finding {
-	for _, f := range b.why.Findings {
-		if f.Part == string(finding.Failure) {
-			return f
+	place := new(findingpb.Finding)
+	for all := finding.Decode(b.why.Findings...); len(all) > 0; {
+		f := all[0]
+		all = all[1:]
+		dns, isDNS := f.(finding.DNSFault)
+		if _, isShare := f.(finding.Partial); isShare || (!isDNS && finding.PartOf(f) != finding.Failure) {
+			continue
 		}
+		place, all = finding.Message(f), dns.Because
 	}
-	return new(findingpb.Finding)
+	return place
 }
 
-// causeKey is equal for the links that one cause has broken. suspects counts for each node the broken paths that end there.
+// deadNode returns the node whose death has broken the link, or "".
+func (b *broken) deadNode() string {
+	if node, ok := strings.CutPrefix(b.cause.GetStream(), "condition/"); ok {
+		return node
+	}
+	if place := b.place(); place.Kind == string(finding.NodeDead) {
+		return place.Nodes[0]
+	}
+	return ""
+}
+
+// causeKey is equal for the links that one cause may have broken. suspects says how likely each node is to be at fault.
 func (b *broken) causeKey(suspects map[string]int) string {
+	if node := b.deadNode(); node != "" {
+		return "node " + node
+	}
 	if pod, ok := strings.CutPrefix(b.cause.GetStream(), "endpoint/"); ok {
-		return fmt.Sprint("pods of ", workload.NameOf(pod), b.Open)
+		return "pods of " + workload.NameOf(pod)
 	}
 	if b.cause != nil {
 		return fmt.Sprint(b.cause.Revision)
 	}
 	place := b.place()
 	if len(place.Nodes) == 0 {
-		return fmt.Sprint("at ", cmp.Or(workload.NameOf(cmp.Or(place.Server, place.Subject)), b.To), b.Open)
+		return "at " + cmp.Or(workload.NameOf(cmp.Or(place.Server, place.Subject)), b.To)
 	}
 	node := slices.MaxFunc(place.Nodes, func(a, b string) int { return cmp.Or(cmp.Compare(suspects[a], suspects[b]), cmp.Compare(a, b)) })
-	return fmt.Sprint("node ", node, b.Open)
+	return "node " + node
 }

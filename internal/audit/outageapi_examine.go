@@ -4,12 +4,14 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
 	"golang.org/x/sync/errgroup"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/verdict/finding"
 )
 
@@ -29,10 +31,10 @@ const (
 // examiner decides which failures are outages.
 type examiner struct {
 	*OutageService
-	all        links
-	untilNS    int64
-	present    bool  // untilNS is now
-	newSinceNS int64 // what broke earlier is left out
+	all             links
+	fromNS, untilNS int64
+	present         bool  // untilNS is now
+	newSinceNS      int64 // what broke earlier is left out
 
 	mu          sync.Mutex
 	found       []*broken
@@ -42,6 +44,10 @@ type examiner struct {
 
 // examineAll takes links in the order of [links.failing]. The error is that of ctx.
 func (x *examiner) examineAll(ctx context.Context, failing []*varvev1.LinkHistory) error {
+	view, err := x.viewAt(ctx, x.fromNS)
+	if err != nil { // the log begins later, so each link is asked about
+		view = x.States.Log.View()
+	}
 	var running errgroup.Group
 	running.SetLimit(atOnce)
 	guessed, examined := map[string]int{}, 0
@@ -51,6 +57,7 @@ func (x *examiner) examineAll(ctx context.Context, failing []*varvev1.LinkHistor
 		}
 		tooMany := !hasWorked(l) && guessed[l.From] > maxGuessed
 		switch {
+		case x.isEarlier(l) && (tooMany || x.newSinceNS != 0 || hasNoPods(view, l.From)):
 		case tooMany:
 			x.note(nil, false, nil)
 		case !slices.ContainsFunc(l.Runs, func(r *varvev1.FailureRun) bool { return x.mayBeOutage(l, r) }):
@@ -63,6 +70,16 @@ func (x *examiner) examineAll(ctx context.Context, failing []*varvev1.LinkHistor
 		}
 	}
 	return running.Wait()
+}
+
+// isEarlier reports whether all failures of a link are from before the period.
+func (x *examiner) isEarlier(l *varvev1.LinkHistory) bool {
+	return l.Runs[len(l.Runs)-1].LastUnixNs < x.fromNS
+}
+
+// hasNoPods reports whether the client of a link is a workload that has ended.
+func hasNoPods(view fsm.View, client string) bool {
+	return strings.Contains(client, "/") && len(asWorkload(client).Pods(view)) == 0
 }
 
 // note takes the result for a link.
@@ -82,14 +99,14 @@ func (x *examiner) note(found []*broken, worked bool, err error) {
 
 // mayBeOutage saves the question about the few failures that a rollout causes.
 func (x *examiner) mayBeOutage(l *varvev1.LinkHistory, r *varvev1.FailureRun) bool {
-	first := slices.IndexFunc(l.Runs, func(other *varvev1.FailureRun) bool { return other.Server == r.Server })
+	first := slices.IndexFunc(l.Runs, func(other *varvev1.FailureRun) bool { return other.Server == r.Server || len(r.Services) > 0 })
 	isLast := r == l.Runs[len(l.Runs)-1] && l.LastAnsweredUnixNs < r.LastUnixNs
-	return r.ByLog || isLast || r.LastUnixNs-l.Runs[first].FromUnixNs >= minLength
+	return r.ByLog || r.Silent || isLast || r.LastUnixNs-l.Runs[first].FromUnixNs >= minLength
 }
 
 // examine returns the outages of a link, the newest first. worked says whether it has ever been known to work.
 func (x *examiner) examine(ctx context.Context, l *varvev1.LinkHistory) (found []*broken, worked bool, _ error) {
-	worked = hasWorked(l)
+	worked = hasWorked(l) || x.isEarlier(l)
 	for runs := l.Runs; len(runs) > 0 && runs[len(runs)-1].LastUnixNs >= x.newSinceNS; {
 		last := len(runs) - 1
 		b, err := x.explain(ctx, l, runs[last])
@@ -101,7 +118,7 @@ func (x *examiner) examine(ctx context.Context, l *varvev1.LinkHistory) (found [
 			continue
 		}
 		first := slices.IndexFunc(runs, func(r *varvev1.FailureRun) bool { return r.LastUnixNs >= b.SinceUnixNs-outageClockSlack })
-		b.Attempts = attemptsOf(runs[first:])
+		b.count(l, runs[first:])
 		worked = worked || (b.used.GetWorkedUnixNs() != 0 && l.Request == "")
 		if b.workedBefore(l, runs[first]) && b.lasts(l, x.untilNS) && b.SinceUnixNs >= x.newSinceNS {
 			found, worked = append(found, b), true

@@ -23,6 +23,9 @@ type linkKey struct {
 }
 
 func outageKeyOf(l *varvev1.LinkHistory) linkKey {
+	if isLookup(l) { // a node may not know the port
+		return linkKey{from: l.From, to: l.To, request: l.Request}
+	}
 	return linkKey{l.From, l.To, l.Request, l.Protocol, l.Port}
 }
 
@@ -37,6 +40,7 @@ func (all links) merge(more []*varvev1.LinkHistory) {
 			all[outageKeyOf(l)] = l
 			continue
 		}
+		sum.Protocol, sum.Port = cmp.Or(sum.Protocol, l.Protocol), cmp.Or(sum.Port, l.Port)
 		sum.AllowedUnixNs = earlier(sum.AllowedUnixNs, l.AllowedUnixNs)
 		sum.FirstAnsweredUnixNs = earlier(sum.FirstAnsweredUnixNs, l.FirstAnsweredUnixNs)
 		sum.LastAnsweredUnixNs = max(sum.LastAnsweredUnixNs, l.LastAnsweredUnixNs)
@@ -67,17 +71,20 @@ func hasWorked(l *varvev1.LinkHistory) bool {
 
 func attemptsOf(runs []*varvev1.FailureRun) (sum uint64) {
 	for _, r := range runs {
-		sum += max(r.Dropped, r.Failed)
+		sum += attemptsIn(r)
 	}
 	return sum
 }
+
+func attemptsIn(r *varvev1.FailureRun) uint64 { return max(r.Dropped, r.Failed+r.Stalled) }
 
 // addRun adds failures that are not older than the link's last run.
 func addRun(l *varvev1.LinkHistory, r *varvev1.FailureRun) {
 	if n := len(l.Runs); n > 0 {
 		last := l.Runs[n-1]
 		pause := r.FromUnixNs - last.LastUnixNs
-		if pause < shortPause || (pause < longPause && r.Revision == last.Revision) {
+		continues := pause < shortPause || (pause < longPause && r.Revision == last.Revision)
+		if continues && r.Silent == last.Silent {
 			l.Runs[n-1] = join(last, r)
 			return
 		}
@@ -109,8 +116,29 @@ func join(a, b *varvev1.FailureRun) *varvev1.FailureRun {
 	}
 	a.FromUnixNs, a.LastUnixNs = min(a.FromUnixNs, b.FromUnixNs), max(a.LastUnixNs, b.LastUnixNs)
 	a.Dropped, a.Failed = a.Dropped+b.Dropped, a.Failed+b.Failed
-	a.ByLog = a.ByLog || b.ByLog
+	a.Stalled += b.Stalled
+	a.ByLog, a.Direct, a.Silent = a.ByLog || b.ByLog, a.Direct && b.Direct, a.Silent && b.Silent
+	a.SeveralClients = a.SeveralClients || b.SeveralClients || a.Client != b.Client
+	a.RecoveredUnixNs = max(a.RecoveredUnixNs, b.RecoveredUnixNs)
+	if a.RecoveredUnixNs < a.LastUnixNs {
+		a.RecoveredUnixNs = 0
+	}
+	a.Services = joinServices(a.Services, b.Services)
 	return a
+}
+
+// joinServices puts the service with the most attempts first.
+func joinServices(all, more []*varvev1.DialledService) []*varvev1.DialledService {
+	for _, x := range more {
+		i := slices.IndexFunc(all, func(other *varvev1.DialledService) bool { return other.Name == x.Name && other.Port == x.Port })
+		if i >= 0 {
+			all[i].Attempts += x.Attempts
+		} else {
+			all = append(all, x)
+		}
+	}
+	slices.SortStableFunc(all, func(a, b *varvev1.DialledService) int { return cmp.Compare(b.Attempts, a.Attempts) })
+	return all
 }
 
 // earlier returns the earlier of two times. 0 is none.

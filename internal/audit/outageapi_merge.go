@@ -3,7 +3,6 @@ package audit
 import (
 	"cmp"
 	"fmt"
-	"maps"
 	"net/netip"
 	"slices"
 	"strings"
@@ -17,36 +16,56 @@ import (
 // outages merges the broken links by their causes.
 func (x *examiner) outages() []*varvev1.Outage {
 	slices.SortFunc(x.found, func(a, b *broken) int {
-		return cmp.Or(trueFirst(a.Open, b.Open), trueFirst(b.follows, a.follows), cmp.Compare(b.Attempts, a.Attempts),
+		return cmp.Or(trueFirst(a.Open, b.Open), trueFirst(b.follows, a.follows), trueFirst(a.cause != nil, b.cause != nil),
+			cmp.Compare(b.Attempts, a.Attempts),
 			cmp.Compare(a.From, b.From), cmp.Compare(a.To, b.To), cmp.Compare(a.Port, b.Port), cmp.Compare(a.SinceUnixNs, b.SinceUnixNs))
 	})
-	suspects := map[string]int{}
-	for _, b := range x.found {
-		for _, node := range b.place().Nodes {
-			suspects[node]++
-		}
-	}
-	byCause := map[string]*varvev1.Outage{}
+	suspects := x.suspects()
+	var all []*varvev1.Outage
+	byCause := map[string][]*varvev1.Outage{}
 	for _, b := range x.found {
 		key := b.causeKey(suspects)
-		if byCause[key] == nil {
-			byCause[key] = x.newOutage(b)
+		i := slices.IndexFunc(byCause[key], func(o *varvev1.Outage) bool { return key == fmt.Sprint(o.Cause.GetRevision()) || x.overlaps(o, b) })
+		if i < 0 {
+			i = len(byCause[key])
+			byCause[key] = append(byCause[key], x.newOutage(b))
+			all = append(all, byCause[key][i])
 		}
+		o := byCause[key][i]
 		if b.Open && b.Refusal == nil {
 			b.Stalled = x.stalled(b)
 		}
-		add(byCause[key], b.BrokenLink)
+		for _, l := range b.links() {
+			add(o, l)
+		}
 		if b.Open && x.present {
-			addCommands(byCause[key].Why, b.why.Diagnosis.GetCommands())
+			addCommands(o.Why, b.why.Diagnosis.GetCommands())
 		}
 	}
-	for _, o := range byCause {
+	for _, o := range all {
 		OutageAnswer(o)
 	}
-	return slices.SortedFunc(maps.Values(byCause), func(a, b *varvev1.Outage) int {
+	return slices.SortedFunc(slices.Values(all), func(a, b *varvev1.Outage) int {
 		return cmp.Or(trueFirst(a.Open, b.Open), cmp.Compare(len(b.Links), len(a.Links)), cmp.Compare(b.Attempts, a.Attempts),
 			cmp.Compare(a.Command, b.Command))
 	})
+}
+
+// suspects counts for each node the broken paths that end there. A dead node outweighs all others.
+func (x *examiner) suspects() map[string]int {
+	all := map[string]int{}
+	for _, b := range x.found {
+		for _, node := range b.place().Nodes {
+			all[node]++
+		}
+		all[b.deadNode()] += len(x.found)
+	}
+	return all
+}
+
+// overlaps reports whether a link was broken at the time of an outage. A place may fail twice, for two reasons.
+func (x *examiner) overlaps(o *varvev1.Outage, b *broken) bool {
+	return b.SinceUnixNs < cmp.Or(o.UntilUnixNs, x.untilNS)+minLength && o.SinceUnixNs < cmp.Or(b.UntilUnixNs, x.untilNS)+minLength
 }
 
 // newOutage returns an outage with the answer for its first link.
@@ -81,11 +100,17 @@ func addCommands(w *varvev1.WhyResponse, commands []string) {
 func add(o *varvev1.Outage, l *varvev1.BrokenLink) {
 	o.SinceUnixNs, o.LastUnixNs = min(o.SinceUnixNs, l.SinceUnixNs), max(o.LastUnixNs, l.LastUnixNs)
 	o.Attempts += l.Attempts
+	if !o.Open {
+		o.UntilUnixNs = max(o.UntilUnixNs, l.UntilUnixNs)
+	}
 	for _, same := range o.Links {
 		sameEnds := same.From == l.From && same.To == l.To
 		if sameEnds && same.Port == l.Port && same.Refusal.GetText() == l.Refusal.GetText() {
 			same.SinceUnixNs, same.LastUnixNs = min(same.SinceUnixNs, l.SinceUnixNs), max(same.LastUnixNs, l.LastUnixNs)
 			same.Attempts += l.Attempts
+			if !same.Open {
+				same.UntilUnixNs = max(same.UntilUnixNs, l.UntilUnixNs)
+			}
 			return
 		}
 	}
@@ -109,7 +134,7 @@ func (x *examiner) stalled(b *broken) (all []*varvev1.StalledLink) {
 	if strings.HasPrefix(b.Port, "53/") {
 		for _, l := range x.all {
 			isSilent := l.LastAnsweredUnixNs != 0 && l.LastAnsweredUnixNs < sinceNS
-			if l.From == b.From && isSilent && strings.Contains(l.To, "/") {
+			if l.From == b.From && !isLookup(l) && isSilent && strings.Contains(l.To, "/") {
 				all = append(all, &varvev1.StalledLink{To: l.To, Port: convert.PortText(uint8(l.Protocol), uint16(l.Port))})
 			}
 		}

@@ -9,7 +9,7 @@ import (
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 )
 
-// openPeriod is how long an outage counts as open after its last attempt.
+// openPeriod has the failures of a slow outage. Earlier ones count too, as long as they last.
 const openPeriod = "-5m"
 
 // Open counts the present outages by namespace and kind. One counts in each namespace that has an end of it.

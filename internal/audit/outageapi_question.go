@@ -3,43 +3,109 @@ package audit
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"net/netip"
 	"slices"
 	"strings"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/kit/api/convert"
 	"github.com/varve-net/varve/internal/kit/api/states"
 	"github.com/varve-net/varve/internal/kit/peerref"
 	"github.com/varve-net/varve/log/eventpb"
+	"github.com/varve-net/varve/verdict"
 )
 
-// question asks about the pods of a run's sample, or about their workloads if they are gone.
+// question asks about what the client of a run's sample has dialled. Workloads stand for pods that are gone. It returns nil if
+// the run is no failure of a client.
 func (x *examiner) question(ctx context.Context, l *varvev1.LinkHistory, r *varvev1.FailureRun, atNS int64) (*varvev1.WhyRequest, error) {
-	state, err := x.States.At(ctx, states.Stamp(min(atNS, x.Records.Past.Now().UnixNano())))
-	if err != nil {
+	view, err := x.viewAt(ctx, atNS)
+	if err != nil || !hasClient(view, r) {
 		return nil, err
 	}
 	living := func(pod, workload string) string {
-		_, exists := state.View.Endpoint(fsm.ParseEndpointRef(pod))
-		if exists || !strings.Contains(pod, "/") {
+		if !isGone(view, pod) {
 			return pod
 		}
 		return peerref.OfWorkload(fsm.ParseEndpointRef(workload)).String()
 	}
+	protocol := uint8(l.Protocol)
 	req := &varvev1.WhyRequest{
 		From:    living(r.Client, l.From),
 		To:      living(cmp.Or(r.Server, r.Address), l.To),
-		Port:    convert.PortText(uint8(l.Protocol), uint16(l.Port)),
+		Port:    convert.PortText(protocol, uint16(l.Port)),
 		Request: r.Refusal.GetQuestion(),
 	}
-	// A flow has only the backend. If that is new to the client, or its port is, it is the Service that has worked before.
-	if addr, err := netip.ParseAddr(r.Address); err == nil && !hasWorked(l) {
-		if ref, port, ok := serviceOf(state.View, netip.AddrPortFrom(addr, uint16(l.Port)), uint8(l.Protocol)); ok {
-			req.To, req.Port = peerref.OfService(ref).String(), convert.PortText(uint8(l.Protocol), port)
+	if r.SeveralClients && !r.ByLog && l.From == fmt.Sprint(abi.IdentityWorld) { // each may have tried only once
+		req.From = "reserved:world"
+	}
+	addr, _ := netip.ParseAddr(r.Address) // a lookup has none
+	at := netip.AddrPortFrom(addr, uint16(l.Port))
+	switch {
+	case isLookup(l):
+		return x.askAboutName(ctx, l, req)
+	case len(r.Services) > 0:
+		if d := r.Services[0]; r.Silent || r.Server != "" || len(view.ServicesAt(addr, at.Port(), protocol)) > 0 {
+			req.To, req.Port = peerref.OfService(parseService(d.Name)).String(), convert.PortText(protocol, uint16(d.Port))
+		}
+	case !hasWorked(l) && !r.Direct:
+		// The server's node does not know what was dialled. If the backend or its port is new, it is a Service that has worked.
+		if ref, port, ok := serviceOf(view, at, protocol); ok {
+			req.To, req.Port = peerref.OfService(ref).String(), convert.PortText(protocol, port)
 		}
 	}
+	return req, nil
+}
+
+func (x *examiner) viewAt(ctx context.Context, ns int64) (fsm.View, error) {
+	state, err := x.States.At(ctx, states.Stamp(min(ns, x.Records.Past.Now().UnixNano())))
+	if err != nil {
+		return fsm.View{}, err
+	}
+	return state.View, nil
+}
+
+// isGone reports whether an end of a flow is a pod that does not exist.
+func isGone(view fsm.View, end string) bool {
+	_, exists := view.Endpoint(fsm.ParseEndpointRef(end))
+	return !exists && strings.Contains(end, "/")
+}
+
+// hasClient is false for the kubelet's probes of a pod that takes no clients, and for what the end of a client leaves behind.
+func hasClient(view fsm.View, r *varvev1.FailureRun) bool {
+	if noneFailed := r.Failed+r.Dropped == 0; noneFailed && isGone(view, r.Client) {
+		return false
+	}
+	if !r.Direct || r.ByLog {
+		return true
+	}
+	addr, _ := netip.ParseAddr(r.Address) // the flow had it
+	for _, b := range view.BackendsAt(addr) {
+		if !b.Ready {
+			return false
+		}
+	}
+	return !isGone(view, r.Server)
+}
+
+// askAboutName completes the question for failed lookups. Without a connection by that name, it takes a port of the name's service.
+func (x *examiner) askAboutName(ctx context.Context, l *varvev1.LinkHistory, req *varvev1.WhyRequest) (*varvev1.WhyRequest, error) {
+	req.To = l.To
+	if l.Port != 0 {
+		return req, nil
+	}
+	view, err := x.viewAt(ctx, l.FirstAnsweredUnixNs)
+	if err != nil {
+		return nil, err
+	}
+	service, existed := view.Service(verdict.ServiceAbove(l.To))
+	if !existed || len(service.Set.Ports) == 0 {
+		return nil, nil
+	}
+	first := service.Set.Ports[0]
+	req.Port = convert.PortText(uint8(first.Protocol), uint16(first.Port))
 	return req, nil
 }
 

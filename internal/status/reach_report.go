@@ -28,7 +28,11 @@ func (r *Prober) Report() (out []*varvev1.ReachedNode) {
 	defer r.mu.Unlock()
 	for _, name := range slices.Sorted(maps.Keys(r.nodes)) {
 		x := r.nodes[name]
-		out = append(out, &varvev1.ReachedNode{Node: name, Host: x.host.proto(), Endpoint: x.endpoint.proto()})
+		n := &varvev1.ReachedNode{Node: name, Host: x.host.proto(), Endpoint: x.endpoint.proto(), Fault: faultWords[x.way.Fault()]}
+		if n.Fault != "" {
+			n.Mtu = uint32(r.cfg.MTU())
+		}
+		out = append(out, n)
 	}
 	return out
 }

@@ -85,7 +85,8 @@ func TestWhatBroke(t *testing.T) {
 	has(string(answer), "denied since", "revision "+bad)
 	has(list(1, admin, "-n", "bank"), "bank/api", "!shop/web")
 	list(0, admin, "-n", "lab")
-	list(0, admin, "--wait", "1s") // it was broken before
+	list(1, admin, "--wait", "1s")
+	list(0, admin, "--since", "now", "--wait", "1s") // it was broken before
 
 	credential := filepath.Join(k.Dir, "team.pem")
 	k.Varve(n1, "certificate", "create", "team", "--namespaces", "shop", "-o", credential)

@@ -44,6 +44,7 @@ var (
 	CountRefused  = variant[Tally]("count-refused")
 	CountNoReply  = variant[Tally]("count-unanswered")
 	CountDropped  = variant[Tally]("count-dropped")
+	CountStalled  = variant[Tally]("count-stalled")
 )
 
 func (f Tally) say(Clock) statement {
@@ -52,6 +53,8 @@ func (f Tally) say(Clock) statement {
 		return fragment.says(f.Kind, "%s answered", number(f.Count))
 	case CountRefused:
 		return fragment.says(f.Kind, "%s refused by the server", number(f.Count))
+	case CountStalled:
+		return fragment.says(f.Kind, "%s stalled", number(f.Count))
 	case CountNoReply:
 		return fragment.says(f.Kind, "%s unanswered", number(f.Count))
 	}
@@ -111,6 +114,11 @@ var (
 	AllRequests = remark("all-requests", Evidence, wide, "That includes all requests on this port.")
 	NoneWorked  = remark("none-worked", Evidence, wide, "None is known to have worked.")
 )
+
+// OnlyDrops says what a list of outages lacks if its flows are Hubble's.
+var OnlyDrops = remark("only-drops", Caveat, always,
+	"Hubble's flows show what the CNI has dropped, and the DNS responses that its proxy has seen. "+
+		"They do not show a server that is down, a transfer that hangs, or a firewall outside the CNI.")
 
 // Hidden stands for assumptions that a team may not see.
 var Hidden = remark("hidden", Caveat, always,

@@ -20,6 +20,10 @@ var (
 	MuteServer = variant[ServerFault]("mute-server")
 	NoReply    = variant[ServerFault]("no-reply")
 	CNIDrops   = variant[ServerFault]("cni-drops")
+	// The server answers other connections meanwhile.
+	RefusesSome = variant[ServerFault]("refuses-some")
+	IgnoresSome = variant[ServerFault]("ignores-some")
+	Stalls      = variant[ServerFault]("stalls")
 )
 
 func (f ServerFault) say(Clock) statement {
@@ -35,6 +39,14 @@ func (f ServerFault) say(Clock) statement {
 			"Nothing has ever answered on its port %s.", f.Server, f.Port)
 	case MuteServer:
 		return Failure.says(f.Kind, "%s does not answer: the connection has arrived at its node, and got no reply.", dialled)
+	case RefusesSome:
+		return Failure.says(f.Kind, "%s refuses these connections, and accepts others. It may restart, or a firewall rejects some.", dialled)
+	case IgnoresSome:
+		return Failure.says(f.Kind, "%s does not answer these connections, but it answers others. "+
+			"Probably a firewall drops them.", dialled)
+	case Stalls:
+		return Failure.says(f.Kind, "Connections to %s pass the handshake, and then hang: their data is sent again and again, "+
+			"and never acknowledged. Probably the path loses large packets.", dialled)
 	case CNIDrops:
 		return Failure.says(f.Kind, "The packets disagree with the verdict: the cluster's CNI has dropped them, for a policy.")
 	}
@@ -55,6 +67,7 @@ var (
 	NodeDrops    = variant[Loss]("node-drops")
 	DropsAsNode  = variant[Loss]("drops-as-node")
 	DropsAllowed = variant[Loss]("drops-allowed")
+	NodeDead     = variant[Loss]("node-dead")
 )
 
 func (f Loss) say(Clock) statement {
@@ -65,6 +78,8 @@ func (f Loss) say(Clock) statement {
 	case DropsAsNode:
 		return Failure.says(f.Kind, "Node %s has dropped the packets to %s (%s). "+
 			"They came with the address of node %s, so something has masqueraded them.", second, dialled, f.Reason, first)
+	case NodeDead:
+		return Failure.says(f.Kind, "%s runs on node %s, which is dead.", f.Server, first)
 	case DropsAllowed:
 		return Failure.says(f.Kind, "The packets disagree with the verdict: node %s has dropped them (%s). "+
 			"It may be locked down, or not enforce the log; see `varve status` there.", list(f.Nodes), f.Reason)
@@ -118,6 +133,36 @@ type OtherBackends struct{ Count uint64 }
 func (f OtherBackends) say(Clock) statement {
 	return Failure.says("other-backends", "Connections fail at %s too.", count(f.Count, "other backend"))
 }
+
+// Partial says that only some attempts fail, and what those have in common.
+type Partial struct {
+	Failed uint64 `api:"Count"`
+	Total  uint64
+	// All have come from the pod Client, or from Nodes, and have gone to Servers. Each is empty if it is not so.
+	Client  string
+	Nodes   []string
+	Servers []Finding `api:"Because"`
+}
+
+func (f Partial) say(c Clock) statement {
+	var servers []string
+	for _, s := range f.Servers {
+		if text := s.say(c).text; text != "" {
+			servers = append(servers, text)
+		}
+	}
+	from := cmp.Or(f.Client, sentence("node %s", list(f.Nodes)))
+	if len(servers) < len(f.Servers) {
+		servers = nil
+	}
+	return Failure.says("partial", "It fails in part: %s of the attempts (%s of %s)%s%s.", share(f.Failed, f.Total),
+		number(f.Failed), number(f.Total), maybe(", all from %s", from), maybe(", only at %s", list(servers)))
+}
+
+// FailingServer is a server of a [Partial].
+type FailingServer struct{ Server string }
+
+func (f FailingServer) say(Clock) statement { return fragment.says("failing-server", "%s", f.Server) }
 
 // ServiceLeads names the service that has sent the client to a server.
 type ServiceLeads struct{ Service string }
@@ -230,4 +275,5 @@ var (
 		"It fails for a reason outside your namespaces; an admin who asks the same sees it.")
 )
 
-var _ = register(PassesDenied{}, OtherBackends{}, ServiceLeads{}, OldAddress{}, LookupError{}, LockedDown{}, Unexplained{})
+var _ = register(PassesDenied{}, OtherBackends{}, ServiceLeads{}, OldAddress{}, LookupError{}, LockedDown{}, Unexplained{},
+	Partial{}, FailingServer{})

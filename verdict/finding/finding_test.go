@@ -72,7 +72,7 @@ func TestGoldenSentences(t *testing.T) {
 	var got strings.Builder
 	for _, kind := range slices.Sorted(maps.Keys(prototypes)) {
 		text := Text(full(kind))
-		if text == "" || strings.ContainsAny(strings.ReplaceAll(text, "[0]", ""), "%") {
+		if text == "" || strings.Contains(text, "%!") {
 			t.Errorf("%s: %q", kind, text)
 		}
 		fmt.Fprintf(&got, "%s: %s\n", kind, text)

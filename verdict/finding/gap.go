@@ -164,6 +164,10 @@ var (
 	Unexamined = gap("unexamined", func(g Gap, _ Clock) string {
 		return sentence("The failures of %s could not be examined%s.", count(g.Count, "connection"), maybe(": %s", g.Detail))
 	})
+	PathBroken = gap("path-broken", func(g Gap, _ Clock) string {
+		return sentence("The %s between the nodes %s, so connections may hang there without a trace; see `varve status`.",
+			g.Reason, listWith(g.Nodes, " and "))
+	})
 	EvidenceMissing = gap("evidence-missing", ofNodes("The flows of node %s are missing: its agent does not answer"))
 	ShortLog        = gap("short-log", explained("The log is shorter than the period, so workloads that ended before it are unknown"))
 	CutText         = gap("cut-text", func(g Gap, _ Clock) string {

@@ -61,7 +61,7 @@ var (
 )
 
 func (f Outage) say(c Clock) statement {
-	attempts := count(f.Attempts, "attempt")
+	attempts := cmp.Or(count(f.Attempts, "attempt"), "its client has fallen silent")
 	if f.Kind == OutageOver {
 		return Headline.says(f.Kind, "was broken from %s to %s: %s (%s)", c.time(f.TimeNS), c.time(f.UntilNS), Text(f.Link), attempts)
 	}

@@ -82,6 +82,21 @@ func count(n uint64, noun string) string {
 	return phrase.Count(int(n), noun)
 }
 
+// share returns a part of a total in words. The counts behind it are those of whole blocks of the flow record, so it is rounded.
+func share(part, total uint64) string {
+	if total == 0 {
+		return ""
+	}
+	percent := (part*200 + total) / (2 * total)
+	switch {
+	case percent < 1:
+		return "less than 1%"
+	case percent >= 45 && percent <= 55:
+		return "about half"
+	}
+	return fmt.Sprintf("about %d%%", min(percent, 99))
+}
+
 // maxListed limits the items of a list in a sentence.
 const maxListed = 5
 

@@ -322,6 +322,8 @@ type ReachedNode struct {
 	Node          string                 `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
 	Host          *Path                  `protobuf:"bytes,2,opt,name=host,proto3" json:"host,omitempty"`         // to the node itself
 	Endpoint      *Path                  `protobuf:"bytes,3,opt,name=endpoint,proto3" json:"endpoint,omitempty"` // to one of its endpoints; unset if policy allows probes to none of them
+	Fault         string                 `protobuf:"bytes,4,opt,name=fault,proto3" json:"fault,omitempty"`       // as in PathFault, once it has lasted; empty: none
+	Mtu           uint32                 `protobuf:"varint,5,opt,name=mtu,proto3" json:"mtu,omitempty"`          // the size of the large probes, if there is a fault
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -375,6 +377,20 @@ func (x *ReachedNode) GetEndpoint() *Path {
 		return x.Endpoint
 	}
 	return nil
+}
+
+func (x *ReachedNode) GetFault() string {
+	if x != nil {
+		return x.Fault
+	}
+	return ""
+}
+
+func (x *ReachedNode) GetMtu() uint32 {
+	if x != nil {
+		return x.Mtu
+	}
+	return 0
 }
 
 // Path has the results of the last probes to an address.
@@ -2866,11 +2882,13 @@ const file_api_varve_v1_agent_proto_rawDesc = "" +
 	"\x06silent\x18\x02 \x03(\tR\x06silent\"F\n" +
 	"\tNodeReach\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12%\n" +
-	"\x02to\x18\x02 \x03(\v2\x15.varve.v1.ReachedNodeR\x02to\"q\n" +
+	"\x02to\x18\x02 \x03(\v2\x15.varve.v1.ReachedNodeR\x02to\"\x99\x01\n" +
 	"\vReachedNode\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\"\n" +
 	"\x04host\x18\x02 \x01(\v2\x0e.varve.v1.PathR\x04host\x12*\n" +
-	"\bendpoint\x18\x03 \x01(\v2\x0e.varve.v1.PathR\bendpoint\"\x9d\x01\n" +
+	"\bendpoint\x18\x03 \x01(\v2\x0e.varve.v1.PathR\bendpoint\x12\x14\n" +
+	"\x05fault\x18\x04 \x01(\tR\x05fault\x12\x10\n" +
+	"\x03mtu\x18\x05 \x01(\rR\x03mtu\"\x9d\x01\n" +
 	"\x04Path\x12\x18\n" +
 	"\aaddress\x18\x01 \x01(\tR\aaddress\x12\x1a\n" +
 	"\bendpoint\x18\x02 \x01(\tR\bendpoint\x12\x12\n" +

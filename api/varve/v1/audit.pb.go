@@ -2412,7 +2412,7 @@ type AuditEvidence struct {
 	// "refused": nothing listens on the port. "stranger": a backend of another workload fails.
 	// "unreachable": packets are lost between two nodes. "unanswered": no reply has come.
 	// "dns": the client's look-up of the name fails. "old-address": it dials an address that the server has lost.
-	// "mtu": only small packets pass between two nodes.
+	// "mtu": only small packets pass between two nodes. "stalled": the handshake has passed, and the transfer hangs.
 	Finding        string          `protobuf:"bytes,1,opt,name=finding,proto3" json:"finding,omitempty"`
 	Text           string          `protobuf:"bytes,2,opt,name=text,proto3" json:"text,omitempty"`                                  // the evidence in sentences
 	Failing        bool            `protobuf:"varint,3,opt,name=failing,proto3" json:"failing,omitempty"`                           // no rule denies the connection, but it fails
@@ -2556,7 +2556,8 @@ type AuditBackend struct {
 	Dropped       uint64                 `protobuf:"varint,7,opt,name=dropped,proto3" json:"dropped,omitempty"` // packets
 	WorkedUnixNs  int64                  `protobuf:"varint,8,opt,name=worked_unix_ns,json=workedUnixNs,proto3" json:"worked_unix_ns,omitempty"`
 	Failing       bool                   `protobuf:"varint,9,opt,name=failing,proto3" json:"failing,omitempty"`
-	Former        bool                   `protobuf:"varint,10,opt,name=former,proto3" json:"former,omitempty"` // new connections no longer go there
+	Former        bool                   `protobuf:"varint,10,opt,name=former,proto3" json:"former,omitempty"`   // new connections no longer go there
+	Stalled       uint64                 `protobuf:"varint,11,opt,name=stalled,proto3" json:"stalled,omitempty"` // of those that were answered
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2659,6 +2660,13 @@ func (x *AuditBackend) GetFormer() bool {
 		return x.Former
 	}
 	return false
+}
+
+func (x *AuditBackend) GetStalled() uint64 {
+	if x != nil {
+		return x.Stalled
+	}
+	return 0
 }
 
 // AuditEffect says what else a remedy does. A connection is a client and a server, each a workload, a node, a service or
@@ -3132,6 +3140,9 @@ type ConnectionGroup struct {
 	DropReason            uint32                 `protobuf:"varint,13,opt,name=drop_reason,json=dropReason,proto3" json:"drop_reason,omitempty"`                                        // of the last drop
 	FailingSinceUnixNs    int64                  `protobuf:"varint,14,opt,name=failing_since_unix_ns,json=failingSinceUnixNs,proto3" json:"failing_since_unix_ns,omitempty"`            // the first failure after the last answer; 0: none
 	NoFailureBeforeUnixNs int64                  `protobuf:"varint,15,opt,name=no_failure_before_unix_ns,json=noFailureBeforeUnixNs,proto3" json:"no_failure_before_unix_ns,omitempty"` // 0: there is no failure, or its time is not known
+	Stalled               *ConnectionTally       `protobuf:"bytes,16,opt,name=stalled,proto3" json:"stalled,omitempty"`
+	OnsetsUnixNs          []int64                `protobuf:"varint,17,rep,packed,name=onsets_unix_ns,json=onsetsUnixNs,proto3" json:"onsets_unix_ns,omitempty"` // recent times at which a connection has failed right after an answered one, ascending
+	Direct                bool                   `protobuf:"varint,18,opt,name=direct,proto3" json:"direct,omitempty"`                                          // the node has dialled its own pod without a service, as the kubelet does
 	unknownFields         protoimpl.UnknownFields
 	sizeCache             protoimpl.SizeCache
 }
@@ -3269,6 +3280,27 @@ func (x *ConnectionGroup) GetNoFailureBeforeUnixNs() int64 {
 		return x.NoFailureBeforeUnixNs
 	}
 	return 0
+}
+
+func (x *ConnectionGroup) GetStalled() *ConnectionTally {
+	if x != nil {
+		return x.Stalled
+	}
+	return nil
+}
+
+func (x *ConnectionGroup) GetOnsetsUnixNs() []int64 {
+	if x != nil {
+		return x.OnsetsUnixNs
+	}
+	return nil
+}
+
+func (x *ConnectionGroup) GetDirect() bool {
+	if x != nil {
+		return x.Direct
+	}
+	return false
 }
 
 type ConnectionTally struct {
@@ -4698,7 +4730,7 @@ const file_api_varve_v1_audit_proto_rawDesc = "" +
 	"\n" +
 	"incomplete\x18\v \x03(\tR\n" +
 	"incomplete\x121\n" +
-	"\x15failing_since_unix_ns\x18\f \x01(\x03R\x12failingSinceUnixNs\"\x98\x02\n" +
+	"\x15failing_since_unix_ns\x18\f \x01(\x03R\x12failingSinceUnixNs\"\xb2\x02\n" +
 	"\fAuditBackend\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x12\x12\n" +
@@ -4712,7 +4744,8 @@ const file_api_varve_v1_audit_proto_rawDesc = "" +
 	"\x0eworked_unix_ns\x18\b \x01(\x03R\fworkedUnixNs\x12\x18\n" +
 	"\afailing\x18\t \x01(\bR\afailing\x12\x16\n" +
 	"\x06former\x18\n" +
-	" \x01(\bR\x06former\"\x87\x02\n" +
+	" \x01(\bR\x06former\x12\x18\n" +
+	"\astalled\x18\v \x01(\x04R\astalled\"\x87\x02\n" +
 	"\vAuditEffect\x12\x14\n" +
 	"\x05opens\x18\x01 \x01(\rR\x05opens\x12\x16\n" +
 	"\x06closes\x18\x02 \x01(\rR\x06closes\x12%\n" +
@@ -4755,7 +4788,7 @@ const file_api_varve_v1_audit_proto_rawDesc = "" +
 	"\tunreached\x18\x05 \x03(\tR\tunreached\x12$\n" +
 	"\x0elookup_unix_ns\x18\x06 \x01(\x03R\flookupUnixNs\x12\x14\n" +
 	"\x05rcode\x18\a \x01(\rR\x05rcode\x12+\n" +
-	"\x06faults\x18\b \x03(\v2\x13.varve.v1.PathFaultR\x06faults\"\xbf\x04\n" +
+	"\x06faults\x18\b \x03(\v2\x13.varve.v1.PathFaultR\x06faults\"\xb2\x05\n" +
 	"\x0fConnectionGroup\x12\x10\n" +
 	"\x03own\x18\x01 \x01(\bR\x03own\x12\x1b\n" +
 	"\tat_server\x18\x02 \x01(\bR\batServer\x12\x1a\n" +
@@ -4775,7 +4808,10 @@ const file_api_varve_v1_audit_proto_rawDesc = "" +
 	"\vdrop_reason\x18\r \x01(\rR\n" +
 	"dropReason\x121\n" +
 	"\x15failing_since_unix_ns\x18\x0e \x01(\x03R\x12failingSinceUnixNs\x128\n" +
-	"\x19no_failure_before_unix_ns\x18\x0f \x01(\x03R\x15noFailureBeforeUnixNs\"e\n" +
+	"\x19no_failure_before_unix_ns\x18\x0f \x01(\x03R\x15noFailureBeforeUnixNs\x123\n" +
+	"\astalled\x18\x10 \x01(\v2\x19.varve.v1.ConnectionTallyR\astalled\x12$\n" +
+	"\x0eonsets_unix_ns\x18\x11 \x03(\x03R\fonsetsUnixNs\x12\x16\n" +
+	"\x06direct\x18\x12 \x01(\bR\x06direct\"e\n" +
 	"\x0fConnectionTally\x12\x14\n" +
 	"\x05count\x18\x01 \x01(\x04R\x05count\x12 \n" +
 	"\flast_unix_ns\x18\x02 \x01(\x03R\n" +
@@ -5044,44 +5080,45 @@ var file_api_varve_v1_audit_proto_depIdxs = []int32{
 	32, // 59: varve.v1.ConnectionGroup.refused:type_name -> varve.v1.ConnectionTally
 	32, // 60: varve.v1.ConnectionGroup.unanswered:type_name -> varve.v1.ConnectionTally
 	32, // 61: varve.v1.ConnectionGroup.dropped:type_name -> varve.v1.ConnectionTally
-	38, // 62: varve.v1.AuditDiagnosis.causes:type_name -> varve.v1.AuditEvent
-	38, // 63: varve.v1.AuditDiagnosis.also_undone:type_name -> varve.v1.AuditEvent
-	26, // 64: varve.v1.AuditDiagnosis.effect:type_name -> varve.v1.AuditEffect
-	27, // 65: varve.v1.AuditDiagnosis.allow:type_name -> varve.v1.AuditAllow
-	34, // 66: varve.v1.ClusterWhy.cluster:type_name -> varve.v1.KnownCluster
-	23, // 67: varve.v1.ClusterWhy.why:type_name -> varve.v1.WhyResponse
-	65, // 68: varve.v1.AuditSide.facts:type_name -> varve.v1.LearnedAddress
-	38, // 69: varve.v1.AuditFlip.event:type_name -> varve.v1.AuditEvent
-	65, // 70: varve.v1.AuditFlip.expired:type_name -> varve.v1.LearnedAddress
-	38, // 71: varve.v1.AuditFlip.trigger:type_name -> varve.v1.AuditEvent
-	62, // 72: varve.v1.BisectRequest.request:type_name -> varve.v1.RequestQuestion
-	39, // 73: varve.v1.BisectResponse.flips:type_name -> varve.v1.AuditFlip
-	51, // 74: varve.v1.BisectResponse.doubts:type_name -> varve.finding.v1.Finding
-	44, // 75: varve.v1.CorrectionsResponse.corrections:type_name -> varve.v1.Correction
-	45, // 76: varve.v1.CorrectionsResponse.at:type_name -> varve.v1.Moment
-	16, // 77: varve.v1.AuditService.At:input_type -> varve.v1.AuditAtRequest
-	42, // 78: varve.v1.AuditService.Corrections:input_type -> varve.v1.CorrectionsRequest
-	13, // 79: varve.v1.AuditService.Verify:input_type -> varve.v1.AuditVerifyRequest
-	22, // 80: varve.v1.AuditService.Why:input_type -> varve.v1.WhyRequest
-	28, // 81: varve.v1.AuditService.Connections:input_type -> varve.v1.ConnectionsRequest
-	40, // 82: varve.v1.AuditService.Bisect:input_type -> varve.v1.BisectRequest
-	0,  // 83: varve.v1.AuditService.Diff:input_type -> varve.v1.AuditDiffRequest
-	6,  // 84: varve.v1.AuditService.Provenance:input_type -> varve.v1.ProvenanceRequest
-	8,  // 85: varve.v1.AuditService.Replay:input_type -> varve.v1.AuditReplayRequest
-	17, // 86: varve.v1.AuditService.At:output_type -> varve.v1.AuditAtResponse
-	43, // 87: varve.v1.AuditService.Corrections:output_type -> varve.v1.CorrectionsResponse
-	14, // 88: varve.v1.AuditService.Verify:output_type -> varve.v1.AuditVerifyResponse
-	23, // 89: varve.v1.AuditService.Why:output_type -> varve.v1.WhyResponse
-	30, // 90: varve.v1.AuditService.Connections:output_type -> varve.v1.ConnectionsResponse
-	41, // 91: varve.v1.AuditService.Bisect:output_type -> varve.v1.BisectResponse
-	1,  // 92: varve.v1.AuditService.Diff:output_type -> varve.v1.AuditDiffResponse
-	7,  // 93: varve.v1.AuditService.Provenance:output_type -> varve.v1.ProvenanceResponse
-	10, // 94: varve.v1.AuditService.Replay:output_type -> varve.v1.AuditReplayResponse
-	86, // [86:95] is the sub-list for method output_type
-	77, // [77:86] is the sub-list for method input_type
-	77, // [77:77] is the sub-list for extension type_name
-	77, // [77:77] is the sub-list for extension extendee
-	0,  // [0:77] is the sub-list for field type_name
+	32, // 62: varve.v1.ConnectionGroup.stalled:type_name -> varve.v1.ConnectionTally
+	38, // 63: varve.v1.AuditDiagnosis.causes:type_name -> varve.v1.AuditEvent
+	38, // 64: varve.v1.AuditDiagnosis.also_undone:type_name -> varve.v1.AuditEvent
+	26, // 65: varve.v1.AuditDiagnosis.effect:type_name -> varve.v1.AuditEffect
+	27, // 66: varve.v1.AuditDiagnosis.allow:type_name -> varve.v1.AuditAllow
+	34, // 67: varve.v1.ClusterWhy.cluster:type_name -> varve.v1.KnownCluster
+	23, // 68: varve.v1.ClusterWhy.why:type_name -> varve.v1.WhyResponse
+	65, // 69: varve.v1.AuditSide.facts:type_name -> varve.v1.LearnedAddress
+	38, // 70: varve.v1.AuditFlip.event:type_name -> varve.v1.AuditEvent
+	65, // 71: varve.v1.AuditFlip.expired:type_name -> varve.v1.LearnedAddress
+	38, // 72: varve.v1.AuditFlip.trigger:type_name -> varve.v1.AuditEvent
+	62, // 73: varve.v1.BisectRequest.request:type_name -> varve.v1.RequestQuestion
+	39, // 74: varve.v1.BisectResponse.flips:type_name -> varve.v1.AuditFlip
+	51, // 75: varve.v1.BisectResponse.doubts:type_name -> varve.finding.v1.Finding
+	44, // 76: varve.v1.CorrectionsResponse.corrections:type_name -> varve.v1.Correction
+	45, // 77: varve.v1.CorrectionsResponse.at:type_name -> varve.v1.Moment
+	16, // 78: varve.v1.AuditService.At:input_type -> varve.v1.AuditAtRequest
+	42, // 79: varve.v1.AuditService.Corrections:input_type -> varve.v1.CorrectionsRequest
+	13, // 80: varve.v1.AuditService.Verify:input_type -> varve.v1.AuditVerifyRequest
+	22, // 81: varve.v1.AuditService.Why:input_type -> varve.v1.WhyRequest
+	28, // 82: varve.v1.AuditService.Connections:input_type -> varve.v1.ConnectionsRequest
+	40, // 83: varve.v1.AuditService.Bisect:input_type -> varve.v1.BisectRequest
+	0,  // 84: varve.v1.AuditService.Diff:input_type -> varve.v1.AuditDiffRequest
+	6,  // 85: varve.v1.AuditService.Provenance:input_type -> varve.v1.ProvenanceRequest
+	8,  // 86: varve.v1.AuditService.Replay:input_type -> varve.v1.AuditReplayRequest
+	17, // 87: varve.v1.AuditService.At:output_type -> varve.v1.AuditAtResponse
+	43, // 88: varve.v1.AuditService.Corrections:output_type -> varve.v1.CorrectionsResponse
+	14, // 89: varve.v1.AuditService.Verify:output_type -> varve.v1.AuditVerifyResponse
+	23, // 90: varve.v1.AuditService.Why:output_type -> varve.v1.WhyResponse
+	30, // 91: varve.v1.AuditService.Connections:output_type -> varve.v1.ConnectionsResponse
+	41, // 92: varve.v1.AuditService.Bisect:output_type -> varve.v1.BisectResponse
+	1,  // 93: varve.v1.AuditService.Diff:output_type -> varve.v1.AuditDiffResponse
+	7,  // 94: varve.v1.AuditService.Provenance:output_type -> varve.v1.ProvenanceResponse
+	10, // 95: varve.v1.AuditService.Replay:output_type -> varve.v1.AuditReplayResponse
+	87, // [87:96] is the sub-list for method output_type
+	78, // [78:87] is the sub-list for method input_type
+	78, // [78:78] is the sub-list for extension type_name
+	78, // [78:78] is the sub-list for extension extendee
+	0,  // [0:78] is the sub-list for field type_name
 }
 
 func init() { file_api_varve_v1_audit_proto_init() }

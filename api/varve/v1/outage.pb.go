@@ -98,6 +98,7 @@ type ListOutagesResponse struct {
 	NeverWorked   uint64                 `protobuf:"varint,2,opt,name=never_worked,json=neverWorked,proto3" json:"never_worked,omitempty"` // connections that have failed, and are not known to have worked before
 	Coverage      *Coverage              `protobuf:"bytes,3,opt,name=coverage,proto3" json:"coverage,omitempty"`
 	Doubts        []*findingpb.Finding   `protobuf:"bytes,4,rep,name=doubts,proto3" json:"doubts,omitempty"`
+	Findings      []*findingpb.Finding   `protobuf:"bytes,5,rep,name=findings,proto3" json:"findings,omitempty"` // the kinds of failures that the source of the flows cannot show
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -160,10 +161,18 @@ func (x *ListOutagesResponse) GetDoubts() []*findingpb.Finding {
 	return nil
 }
 
+func (x *ListOutagesResponse) GetFindings() []*findingpb.Finding {
+	if x != nil {
+		return x.Findings
+	}
+	return nil
+}
+
 // Outage has the connections that one cause has broken.
 type Outage struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Where they end: "policy", "service", "address" (no pod has it), "server", "dns", "node" or "network".
+	// Where they end: "policy", "service", "address" (no pod has it), "server", "dns", "node", "firewall" (that
+	// of the node), "network", or "transfer" (it hangs after the handshake, for no known reason).
 	Kind          string               `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`
 	Open          bool                 `protobuf:"varint,2,opt,name=open,proto3" json:"open,omitempty"` // one of them still fails at the end of the period
 	SinceUnixNs   int64                `protobuf:"varint,3,opt,name=since_unix_ns,json=sinceUnixNs,proto3" json:"since_unix_ns,omitempty"`
@@ -171,9 +180,10 @@ type Outage struct {
 	Attempts      uint64               `protobuf:"varint,5,opt,name=attempts,proto3" json:"attempts,omitempty"`                         // failed connections or requests in the period; or dropped packets, if these are more
 	Links         []*BrokenLink        `protobuf:"bytes,6,rep,name=links,proto3" json:"links,omitempty"`
 	Findings      []*findingpb.Finding `protobuf:"bytes,7,rep,name=findings,proto3" json:"findings,omitempty"`
-	Command       string               `protobuf:"bytes,8,opt,name=command,proto3" json:"command,omitempty"` // asks `varve audit why` about the first link
-	Why           *WhyResponse         `protobuf:"bytes,9,opt,name=why,proto3" json:"why,omitempty"`         // its answer, without side effects of remedies
-	Cause         *AuditEvent          `protobuf:"bytes,10,opt,name=cause,proto3" json:"cause,omitempty"`    // the first change behind it; unset if none is known
+	Command       string               `protobuf:"bytes,8,opt,name=command,proto3" json:"command,omitempty"`                                // asks `varve audit why` about the first link
+	Why           *WhyResponse         `protobuf:"bytes,9,opt,name=why,proto3" json:"why,omitempty"`                                        // its answer, without side effects of remedies
+	Cause         *AuditEvent          `protobuf:"bytes,10,opt,name=cause,proto3" json:"cause,omitempty"`                                   // the first change behind it; unset if none is known
+	UntilUnixNs   int64                `protobuf:"varint,11,opt,name=until_unix_ns,json=untilUnixNs,proto3" json:"until_unix_ns,omitempty"` // when a connection worked again, or the cause was undone; 0 while it is open
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -278,6 +288,13 @@ func (x *Outage) GetCause() *AuditEvent {
 	return nil
 }
 
+func (x *Outage) GetUntilUnixNs() int64 {
+	if x != nil {
+		return x.UntilUnixNs
+	}
+	return 0
+}
+
 // BrokenLink is a client's workload with what it dials. from, to and port are as in a WhyRequest.
 type BrokenLink struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
@@ -291,7 +308,11 @@ type BrokenLink struct {
 	Attempts    uint64                 `protobuf:"varint,8,opt,name=attempts,proto3" json:"attempts,omitempty"`
 	Server      string                 `protobuf:"bytes,9,opt,name=server,proto3" json:"server,omitempty"` // the workload at which it has failed; empty: none
 	// What the client reached through this link, or after its DNS queries, and has not reached since.
-	Stalled       []*StalledLink `protobuf:"bytes,10,rep,name=stalled,proto3" json:"stalled,omitempty"`
+	Stalled     []*StalledLink `protobuf:"bytes,10,rep,name=stalled,proto3" json:"stalled,omitempty"`
+	UntilUnixNs int64          `protobuf:"varint,11,opt,name=until_unix_ns,json=untilUnixNs,proto3" json:"until_unix_ns,omitempty"`
+	// Set if other attempts have succeeded meanwhile: count of total have failed. client or nodes say where all of those came
+	// from, and the servers in because where they all went.
+	Partial       *findingpb.Finding `protobuf:"bytes,12,opt,name=partial,proto3" json:"partial,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -396,6 +417,20 @@ func (x *BrokenLink) GetStalled() []*StalledLink {
 	return nil
 }
 
+func (x *BrokenLink) GetUntilUnixNs() int64 {
+	if x != nil {
+		return x.UntilUnixNs
+	}
+	return 0
+}
+
+func (x *BrokenLink) GetPartial() *findingpb.Finding {
+	if x != nil {
+		return x.Partial
+	}
+	return nil
+}
+
 type StalledLink struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	To            string                 `protobuf:"bytes,1,opt,name=to,proto3" json:"to,omitempty"`     // a workload
@@ -455,6 +490,7 @@ type LinksResponse struct {
 	Omitted       uint64         `protobuf:"varint,2,opt,name=omitted,proto3" json:"omitted,omitempty"` // links that have only failed, and did not fit
 	Coverage      *NodeCoverage  `protobuf:"bytes,3,opt,name=coverage,proto3" json:"coverage,omitempty"`
 	HasFlows      bool           `protobuf:"varint,4,opt,name=has_flows,json=hasFlows,proto3" json:"has_flows,omitempty"`
+	Faults        []*PathFault   `protobuf:"bytes,5,rep,name=faults,proto3" json:"faults,omitempty"` // what the node's probes show now
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -517,6 +553,13 @@ func (x *LinksResponse) GetHasFlows() bool {
 	return false
 }
 
+func (x *LinksResponse) GetFaults() []*PathFault {
+	if x != nil {
+		return x.Faults
+	}
+	return nil
+}
+
 // LinkHistory has the connections from one workload to one port of another.
 type LinkHistory struct {
 	state               protoimpl.MessageState `protogen:"open.v1"`
@@ -524,7 +567,7 @@ type LinkHistory struct {
 	To                  string                 `protobuf:"bytes,2,opt,name=to,proto3" json:"to,omitempty"`     // a workload or an address
 	Protocol            uint32                 `protobuf:"varint,3,opt,name=protocol,proto3" json:"protocol,omitempty"`
 	Port                uint32                 `protobuf:"varint,4,opt,name=port,proto3" json:"port,omitempty"`
-	Request             string                 `protobuf:"bytes,5,opt,name=request,proto3" json:"request,omitempty"`                                     // equal for similar refused requests; empty for packets
+	Request             string                 `protobuf:"bytes,5,opt,name=request,proto3" json:"request,omitempty"`                                     // equal for similar refused requests, and for the lookups of the name in to; empty for packets
 	AllowedUnixNs       int64                  `protobuf:"varint,6,opt,name=allowed_unix_ns,json=allowedUnixNs,proto3" json:"allowed_unix_ns,omitempty"` // an early time at which the node has let it pass; 0: none
 	FirstAnsweredUnixNs int64                  `protobuf:"varint,7,opt,name=first_answered_unix_ns,json=firstAnsweredUnixNs,proto3" json:"first_answered_unix_ns,omitempty"`
 	LastAnsweredUnixNs  int64                  `protobuf:"varint,8,opt,name=last_answered_unix_ns,json=lastAnsweredUnixNs,proto3" json:"last_answered_unix_ns,omitempty"`
@@ -628,20 +671,27 @@ func (x *LinkHistory) GetRuns() []*FailureRun {
 
 // FailureRun has failures that follow each other closely. The fields from client on are those of one of the last.
 type FailureRun struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	FromUnixNs    int64                  `protobuf:"varint,1,opt,name=from_unix_ns,json=fromUnixNs,proto3" json:"from_unix_ns,omitempty"`
-	LastUnixNs    int64                  `protobuf:"varint,2,opt,name=last_unix_ns,json=lastUnixNs,proto3" json:"last_unix_ns,omitempty"`
-	Dropped       uint64                 `protobuf:"varint,3,opt,name=dropped,proto3" json:"dropped,omitempty"`          // packets or requests
-	Failed        uint64                 `protobuf:"varint,4,opt,name=failed,proto3" json:"failed,omitempty"`            // refused or unanswered connections
-	ByLog         bool                   `protobuf:"varint,5,opt,name=by_log,json=byLog,proto3" json:"by_log,omitempty"` // some were dropped for a reason that the log has
-	Client        string                 `protobuf:"bytes,6,opt,name=client,proto3" json:"client,omitempty"`             // a pod or an address
-	Server        string                 `protobuf:"bytes,7,opt,name=server,proto3" json:"server,omitempty"`             // a pod, or empty
-	Address       string                 `protobuf:"bytes,8,opt,name=address,proto3" json:"address,omitempty"`
-	Name          string                 `protobuf:"bytes,9,opt,name=name,proto3" json:"name,omitempty"` // the DNS name by which the client knew the address
-	Refusal       *TrafficRefusal        `protobuf:"bytes,10,opt,name=refusal,proto3" json:"refusal,omitempty"`
-	Revision      uint64                 `protobuf:"varint,11,opt,name=revision,proto3" json:"revision,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state           protoimpl.MessageState `protogen:"open.v1"`
+	FromUnixNs      int64                  `protobuf:"varint,1,opt,name=from_unix_ns,json=fromUnixNs,proto3" json:"from_unix_ns,omitempty"`
+	LastUnixNs      int64                  `protobuf:"varint,2,opt,name=last_unix_ns,json=lastUnixNs,proto3" json:"last_unix_ns,omitempty"`
+	Dropped         uint64                 `protobuf:"varint,3,opt,name=dropped,proto3" json:"dropped,omitempty"`          // packets or requests
+	Failed          uint64                 `protobuf:"varint,4,opt,name=failed,proto3" json:"failed,omitempty"`            // refused or unanswered connections
+	ByLog           bool                   `protobuf:"varint,5,opt,name=by_log,json=byLog,proto3" json:"by_log,omitempty"` // some were dropped for a reason that the log has
+	Client          string                 `protobuf:"bytes,6,opt,name=client,proto3" json:"client,omitempty"`             // a pod or an address
+	Server          string                 `protobuf:"bytes,7,opt,name=server,proto3" json:"server,omitempty"`             // a pod, or empty
+	Address         string                 `protobuf:"bytes,8,opt,name=address,proto3" json:"address,omitempty"`
+	Name            string                 `protobuf:"bytes,9,opt,name=name,proto3" json:"name,omitempty"` // the DNS name by which the client knew the address
+	Refusal         *TrafficRefusal        `protobuf:"bytes,10,opt,name=refusal,proto3" json:"refusal,omitempty"`
+	Revision        uint64                 `protobuf:"varint,11,opt,name=revision,proto3" json:"revision,omitempty"`
+	Services        []*DialledService      `protobuf:"bytes,12,rep,name=services,proto3" json:"services,omitempty"`                                         // through which they went, as far as the record knows
+	Stalled         uint64                 `protobuf:"varint,13,opt,name=stalled,proto3" json:"stalled,omitempty"`                                          // connections that hung after their handshake
+	RecoveredUnixNs int64                  `protobuf:"varint,14,opt,name=recovered_unix_ns,json=recoveredUnixNs,proto3" json:"recovered_unix_ns,omitempty"` // the link's first answer after them; 0: none is known
+	// Nothing has failed. A client that connected regularly has stopped at from_unix_ns, and was due by last_unix_ns.
+	Silent         bool `protobuf:"varint,15,opt,name=silent,proto3" json:"silent,omitempty"`
+	Direct         bool `protobuf:"varint,16,opt,name=direct,proto3" json:"direct,omitempty"`                                       // as in ConnectionGroup
+	SeveralClients bool `protobuf:"varint,17,opt,name=several_clients,json=severalClients,proto3" json:"several_clients,omitempty"` // not all came from client
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *FailureRun) Reset() {
@@ -751,6 +801,108 @@ func (x *FailureRun) GetRevision() uint64 {
 	return 0
 }
 
+func (x *FailureRun) GetServices() []*DialledService {
+	if x != nil {
+		return x.Services
+	}
+	return nil
+}
+
+func (x *FailureRun) GetStalled() uint64 {
+	if x != nil {
+		return x.Stalled
+	}
+	return 0
+}
+
+func (x *FailureRun) GetRecoveredUnixNs() int64 {
+	if x != nil {
+		return x.RecoveredUnixNs
+	}
+	return 0
+}
+
+func (x *FailureRun) GetSilent() bool {
+	if x != nil {
+		return x.Silent
+	}
+	return false
+}
+
+func (x *FailureRun) GetDirect() bool {
+	if x != nil {
+		return x.Direct
+	}
+	return false
+}
+
+func (x *FailureRun) GetSeveralClients() bool {
+	if x != nil {
+		return x.SeveralClients
+	}
+	return false
+}
+
+type DialledService struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"` // "namespace/name"
+	Port          uint32                 `protobuf:"varint,2,opt,name=port,proto3" json:"port,omitempty"`
+	Attempts      uint64                 `protobuf:"varint,3,opt,name=attempts,proto3" json:"attempts,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DialledService) Reset() {
+	*x = DialledService{}
+	mi := &file_api_varve_v1_outage_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DialledService) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DialledService) ProtoMessage() {}
+
+func (x *DialledService) ProtoReflect() protoreflect.Message {
+	mi := &file_api_varve_v1_outage_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DialledService.ProtoReflect.Descriptor instead.
+func (*DialledService) Descriptor() ([]byte, []int) {
+	return file_api_varve_v1_outage_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *DialledService) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *DialledService) GetPort() uint32 {
+	if x != nil {
+		return x.Port
+	}
+	return 0
+}
+
+func (x *DialledService) GetAttempts() uint64 {
+	if x != nil {
+		return x.Attempts
+	}
+	return 0
+}
+
 var File_api_varve_v1_outage_proto protoreflect.FileDescriptor
 
 const file_api_varve_v1_outage_proto_rawDesc = "" +
@@ -760,12 +912,13 @@ const file_api_varve_v1_outage_proto_rawDesc = "" +
 	"\x05since\x18\x01 \x01(\tR\x05since\x12\x14\n" +
 	"\x05until\x18\x02 \x01(\tR\x05until\x12\x1c\n" +
 	"\tnamespace\x18\x03 \x01(\tR\tnamespace\x12\x19\n" +
-	"\bonly_new\x18\x04 \x01(\bR\aonlyNew\"\xc7\x01\n" +
+	"\bonly_new\x18\x04 \x01(\bR\aonlyNew\"\xfe\x01\n" +
 	"\x13ListOutagesResponse\x12*\n" +
 	"\aoutages\x18\x01 \x03(\v2\x10.varve.v1.OutageR\aoutages\x12!\n" +
 	"\fnever_worked\x18\x02 \x01(\x04R\vneverWorked\x12.\n" +
 	"\bcoverage\x18\x03 \x01(\v2\x12.varve.v1.CoverageR\bcoverage\x121\n" +
-	"\x06doubts\x18\x04 \x03(\v2\x19.varve.finding.v1.FindingR\x06doubts\"\xe4\x02\n" +
+	"\x06doubts\x18\x04 \x03(\v2\x19.varve.finding.v1.FindingR\x06doubts\x125\n" +
+	"\bfindings\x18\x05 \x03(\v2\x19.varve.finding.v1.FindingR\bfindings\"\x88\x03\n" +
 	"\x06Outage\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x12\n" +
 	"\x04open\x18\x02 \x01(\bR\x04open\x12\"\n" +
@@ -778,7 +931,8 @@ const file_api_varve_v1_outage_proto_rawDesc = "" +
 	"\acommand\x18\b \x01(\tR\acommand\x12'\n" +
 	"\x03why\x18\t \x01(\v2\x15.varve.v1.WhyResponseR\x03why\x12*\n" +
 	"\x05cause\x18\n" +
-	" \x01(\v2\x14.varve.v1.AuditEventR\x05cause\"\xb7\x02\n" +
+	" \x01(\v2\x14.varve.v1.AuditEventR\x05cause\x12\"\n" +
+	"\runtil_unix_ns\x18\v \x01(\x03R\vuntilUnixNs\"\x90\x03\n" +
 	"\n" +
 	"BrokenLink\x12\x12\n" +
 	"\x04from\x18\x01 \x01(\tR\x04from\x12\x0e\n" +
@@ -792,15 +946,18 @@ const file_api_varve_v1_outage_proto_rawDesc = "" +
 	"\battempts\x18\b \x01(\x04R\battempts\x12\x16\n" +
 	"\x06server\x18\t \x01(\tR\x06server\x12/\n" +
 	"\astalled\x18\n" +
-	" \x03(\v2\x15.varve.v1.StalledLinkR\astalled\"1\n" +
+	" \x03(\v2\x15.varve.v1.StalledLinkR\astalled\x12\"\n" +
+	"\runtil_unix_ns\x18\v \x01(\x03R\vuntilUnixNs\x123\n" +
+	"\apartial\x18\f \x01(\v2\x19.varve.finding.v1.FindingR\apartial\"1\n" +
 	"\vStalledLink\x12\x0e\n" +
 	"\x02to\x18\x01 \x01(\tR\x02to\x12\x12\n" +
-	"\x04port\x18\x02 \x01(\tR\x04port\"\xa7\x01\n" +
+	"\x04port\x18\x02 \x01(\tR\x04port\"\xd4\x01\n" +
 	"\rLinksResponse\x12+\n" +
 	"\x05links\x18\x01 \x03(\v2\x15.varve.v1.LinkHistoryR\x05links\x12\x18\n" +
 	"\aomitted\x18\x02 \x01(\x04R\aomitted\x122\n" +
 	"\bcoverage\x18\x03 \x01(\v2\x16.varve.v1.NodeCoverageR\bcoverage\x12\x1b\n" +
-	"\thas_flows\x18\x04 \x01(\bR\bhasFlows\"\xb5\x02\n" +
+	"\thas_flows\x18\x04 \x01(\bR\bhasFlows\x12+\n" +
+	"\x06faults\x18\x05 \x03(\v2\x13.varve.v1.PathFaultR\x06faults\"\xb5\x02\n" +
 	"\vLinkHistory\x12\x12\n" +
 	"\x04from\x18\x01 \x01(\tR\x04from\x12\x0e\n" +
 	"\x02to\x18\x02 \x01(\tR\x02to\x12\x1a\n" +
@@ -810,7 +967,7 @@ const file_api_varve_v1_outage_proto_rawDesc = "" +
 	"\x0fallowed_unix_ns\x18\x06 \x01(\x03R\rallowedUnixNs\x123\n" +
 	"\x16first_answered_unix_ns\x18\a \x01(\x03R\x13firstAnsweredUnixNs\x121\n" +
 	"\x15last_answered_unix_ns\x18\b \x01(\x03R\x12lastAnsweredUnixNs\x12(\n" +
-	"\x04runs\x18\t \x03(\v2\x14.varve.v1.FailureRunR\x04runs\"\xc7\x02\n" +
+	"\x04runs\x18\t \x03(\v2\x14.varve.v1.FailureRunR\x04runs\"\x9c\x04\n" +
 	"\n" +
 	"FailureRun\x12 \n" +
 	"\ffrom_unix_ns\x18\x01 \x01(\x03R\n" +
@@ -826,7 +983,17 @@ const file_api_varve_v1_outage_proto_rawDesc = "" +
 	"\x04name\x18\t \x01(\tR\x04name\x122\n" +
 	"\arefusal\x18\n" +
 	" \x01(\v2\x18.varve.v1.TrafficRefusalR\arefusal\x12\x1a\n" +
-	"\brevision\x18\v \x01(\x04R\brevision2\x96\x01\n" +
+	"\brevision\x18\v \x01(\x04R\brevision\x124\n" +
+	"\bservices\x18\f \x03(\v2\x18.varve.v1.DialledServiceR\bservices\x12\x18\n" +
+	"\astalled\x18\r \x01(\x04R\astalled\x12*\n" +
+	"\x11recovered_unix_ns\x18\x0e \x01(\x03R\x0frecoveredUnixNs\x12\x16\n" +
+	"\x06silent\x18\x0f \x01(\bR\x06silent\x12\x16\n" +
+	"\x06direct\x18\x10 \x01(\bR\x06direct\x12'\n" +
+	"\x0fseveral_clients\x18\x11 \x01(\bR\x0eseveralClients\"T\n" +
+	"\x0eDialledService\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
+	"\x04port\x18\x02 \x01(\rR\x04port\x12\x1a\n" +
+	"\battempts\x18\x03 \x01(\x04R\battempts2\x96\x01\n" +
 	"\rOutageService\x12H\n" +
 	"\x04List\x12\x1c.varve.v1.ListOutagesRequest\x1a\x1d.varve.v1.ListOutagesResponse\"\x03\x90\x02\x01\x12;\n" +
 	"\x05Links\x12\x14.varve.v1.FlowPeriod\x1a\x17.varve.v1.LinksResponse\"\x03\x90\x02\x01B1Z/github.com/varve-net/varve/api/varve/v1;varvev1b\x06proto3"
@@ -843,7 +1010,7 @@ func file_api_varve_v1_outage_proto_rawDescGZIP() []byte {
 	return file_api_varve_v1_outage_proto_rawDescData
 }
 
-var file_api_varve_v1_outage_proto_msgTypes = make([]protoimpl.MessageInfo, 8)
+var file_api_varve_v1_outage_proto_msgTypes = make([]protoimpl.MessageInfo, 9)
 var file_api_varve_v1_outage_proto_goTypes = []any{
 	(*ListOutagesRequest)(nil),  // 0: varve.v1.ListOutagesRequest
 	(*ListOutagesResponse)(nil), // 1: varve.v1.ListOutagesResponse
@@ -853,37 +1020,43 @@ var file_api_varve_v1_outage_proto_goTypes = []any{
 	(*LinksResponse)(nil),       // 5: varve.v1.LinksResponse
 	(*LinkHistory)(nil),         // 6: varve.v1.LinkHistory
 	(*FailureRun)(nil),          // 7: varve.v1.FailureRun
-	(*Coverage)(nil),            // 8: varve.v1.Coverage
-	(*findingpb.Finding)(nil),   // 9: varve.finding.v1.Finding
-	(*WhyResponse)(nil),         // 10: varve.v1.WhyResponse
-	(*AuditEvent)(nil),          // 11: varve.v1.AuditEvent
-	(*TrafficRefusal)(nil),      // 12: varve.v1.TrafficRefusal
-	(*NodeCoverage)(nil),        // 13: varve.v1.NodeCoverage
-	(*FlowPeriod)(nil),          // 14: varve.v1.FlowPeriod
+	(*DialledService)(nil),      // 8: varve.v1.DialledService
+	(*Coverage)(nil),            // 9: varve.v1.Coverage
+	(*findingpb.Finding)(nil),   // 10: varve.finding.v1.Finding
+	(*WhyResponse)(nil),         // 11: varve.v1.WhyResponse
+	(*AuditEvent)(nil),          // 12: varve.v1.AuditEvent
+	(*TrafficRefusal)(nil),      // 13: varve.v1.TrafficRefusal
+	(*NodeCoverage)(nil),        // 14: varve.v1.NodeCoverage
+	(*PathFault)(nil),           // 15: varve.v1.PathFault
+	(*FlowPeriod)(nil),          // 16: varve.v1.FlowPeriod
 }
 var file_api_varve_v1_outage_proto_depIdxs = []int32{
 	2,  // 0: varve.v1.ListOutagesResponse.outages:type_name -> varve.v1.Outage
-	8,  // 1: varve.v1.ListOutagesResponse.coverage:type_name -> varve.v1.Coverage
-	9,  // 2: varve.v1.ListOutagesResponse.doubts:type_name -> varve.finding.v1.Finding
-	3,  // 3: varve.v1.Outage.links:type_name -> varve.v1.BrokenLink
-	9,  // 4: varve.v1.Outage.findings:type_name -> varve.finding.v1.Finding
-	10, // 5: varve.v1.Outage.why:type_name -> varve.v1.WhyResponse
-	11, // 6: varve.v1.Outage.cause:type_name -> varve.v1.AuditEvent
-	12, // 7: varve.v1.BrokenLink.refusal:type_name -> varve.v1.TrafficRefusal
-	4,  // 8: varve.v1.BrokenLink.stalled:type_name -> varve.v1.StalledLink
-	6,  // 9: varve.v1.LinksResponse.links:type_name -> varve.v1.LinkHistory
-	13, // 10: varve.v1.LinksResponse.coverage:type_name -> varve.v1.NodeCoverage
-	7,  // 11: varve.v1.LinkHistory.runs:type_name -> varve.v1.FailureRun
-	12, // 12: varve.v1.FailureRun.refusal:type_name -> varve.v1.TrafficRefusal
-	0,  // 13: varve.v1.OutageService.List:input_type -> varve.v1.ListOutagesRequest
-	14, // 14: varve.v1.OutageService.Links:input_type -> varve.v1.FlowPeriod
-	1,  // 15: varve.v1.OutageService.List:output_type -> varve.v1.ListOutagesResponse
-	5,  // 16: varve.v1.OutageService.Links:output_type -> varve.v1.LinksResponse
-	15, // [15:17] is the sub-list for method output_type
-	13, // [13:15] is the sub-list for method input_type
-	13, // [13:13] is the sub-list for extension type_name
-	13, // [13:13] is the sub-list for extension extendee
-	0,  // [0:13] is the sub-list for field type_name
+	9,  // 1: varve.v1.ListOutagesResponse.coverage:type_name -> varve.v1.Coverage
+	10, // 2: varve.v1.ListOutagesResponse.doubts:type_name -> varve.finding.v1.Finding
+	10, // 3: varve.v1.ListOutagesResponse.findings:type_name -> varve.finding.v1.Finding
+	3,  // 4: varve.v1.Outage.links:type_name -> varve.v1.BrokenLink
+	10, // 5: varve.v1.Outage.findings:type_name -> varve.finding.v1.Finding
+	11, // 6: varve.v1.Outage.why:type_name -> varve.v1.WhyResponse
+	12, // 7: varve.v1.Outage.cause:type_name -> varve.v1.AuditEvent
+	13, // 8: varve.v1.BrokenLink.refusal:type_name -> varve.v1.TrafficRefusal
+	4,  // 9: varve.v1.BrokenLink.stalled:type_name -> varve.v1.StalledLink
+	10, // 10: varve.v1.BrokenLink.partial:type_name -> varve.finding.v1.Finding
+	6,  // 11: varve.v1.LinksResponse.links:type_name -> varve.v1.LinkHistory
+	14, // 12: varve.v1.LinksResponse.coverage:type_name -> varve.v1.NodeCoverage
+	15, // 13: varve.v1.LinksResponse.faults:type_name -> varve.v1.PathFault
+	7,  // 14: varve.v1.LinkHistory.runs:type_name -> varve.v1.FailureRun
+	13, // 15: varve.v1.FailureRun.refusal:type_name -> varve.v1.TrafficRefusal
+	8,  // 16: varve.v1.FailureRun.services:type_name -> varve.v1.DialledService
+	0,  // 17: varve.v1.OutageService.List:input_type -> varve.v1.ListOutagesRequest
+	16, // 18: varve.v1.OutageService.Links:input_type -> varve.v1.FlowPeriod
+	1,  // 19: varve.v1.OutageService.List:output_type -> varve.v1.ListOutagesResponse
+	5,  // 20: varve.v1.OutageService.Links:output_type -> varve.v1.LinksResponse
+	19, // [19:21] is the sub-list for method output_type
+	17, // [17:19] is the sub-list for method input_type
+	17, // [17:17] is the sub-list for extension type_name
+	17, // [17:17] is the sub-list for extension extendee
+	0,  // [0:17] is the sub-list for field type_name
 }
 
 func init() { file_api_varve_v1_outage_proto_init() }
@@ -901,7 +1074,7 @@ func file_api_varve_v1_outage_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_api_varve_v1_outage_proto_rawDesc), len(file_api_varve_v1_outage_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   8,
+			NumMessages:   9,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -40,10 +40,12 @@ The exit code is 1 if there is one, and else 4 if flows are missing.
 
 What a change has denied is listed at once. Other failures, such as those of a server or of
 a Service whose pods are gone, count after ten seconds. So a rollout is no outage.
+A failure of only some attempts is listed with its share. An outage lasts until a connection
+works again or its cause is undone, also if its client has given up.
 Connections that have never worked, such as those of a scanner, are only counted.
 
 With --wait it is a gate for a pipeline. It watches for that long, and fails as soon as
-something breaks. What was broken before --since does not count then.`,
+something is broken. With --since too, what broke before that does not count.`,
 		Example: `
   varve audit outages
   varve audit outages --since 03:00 --until 04:00 -n shop
@@ -66,7 +68,7 @@ something breaks. What was broken before --since does not count then.`,
 		"from this revision or time on (default an hour ago, or now with --wait): "+cmdline.MomentHelp)
 	flags.Var(cmdline.MomentFlag(out, &req.Until), "until", "up to this revision or time (default now)")
 	flags.StringVarP(&req.Namespace, "namespace", "n", "", "only connections with an end in this namespace")
-	flags.Var(cmdline.Duration(&wait, 0), "wait", "watch for this long, and end at the first new outage")
+	flags.Var(cmdline.Duration(&wait, 0), "wait", "watch for this long, and end at the first outage")
 	cmdline.HideZeroDuration(flags.Lookup("wait"))
 	for _, name := range []string{"since", "until", "namespace", "wait"} {
 		_ = cmd.RegisterFlagCompletionFunc(name, cobra.NoFileCompletions) // the flag exists
@@ -79,8 +81,8 @@ func awaitOutage(
 	ctx context.Context, c *api.Client, req *varvev1.ListOutagesRequest, wait time.Duration,
 ) (*varvev1.ListOutagesResponse, error) {
 	end := time.Now().Add(wait)
-	req.OnlyNew = wait > 0
-	if req.OnlyNew && req.Since == "" {
+	req.OnlyNew = wait > 0 && req.Since != ""
+	if wait > 0 && req.Since == "" {
 		req.Since = "-1ms"
 	}
 	for {
@@ -117,6 +119,7 @@ func showOutages(out *output.Printer, r *varvev1.ListOutagesResponse) {
 		summary += fmt.Sprintf(" Not listed: %s not known to have worked before.", human.Plural(int(r.NeverWorked), "failed connection"))
 	}
 	fmt.Fprintln(out.Stdout, summary)
+	report.Write(out, out.Stdout, finding.NewReport(finding.Decode(r.Findings...)...))
 }
 
 func showOutage(out *output.Printer, o *varvev1.Outage) {

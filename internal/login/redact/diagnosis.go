@@ -86,6 +86,7 @@ func (s sight) backend(x *varvev1.VerdictService, b *varvev1.AuditBackend) *varv
 		Refused:      b.Refused,
 		Unanswered:   b.Unanswered,
 		Dropped:      b.Dropped,
+		Stalled:      b.Stalled,
 		WorkedUnixNs: b.WorkedUnixNs,
 		Failing:      b.Failing,
 		Former:       b.Former,

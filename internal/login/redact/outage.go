@@ -15,6 +15,7 @@ func outagesReply(l *tenant.Limit, _ *varvev1.ListOutagesRequest, r *varvev1.Lis
 	return &varvev1.ListOutagesResponse{
 		Outages:     each(r.Outages, func(o *varvev1.Outage) *varvev1.Outage { return outage(l, o) }),
 		NeverWorked: r.NeverWorked,
+		Findings:    r.Findings,
 		Coverage:    visibleCoverage(r.Coverage),
 		Doubts:      finding.Encode(present(l).gaps(r.Doubts, "")...),
 	}, nil
@@ -26,6 +27,7 @@ func outage(l *tenant.Limit, o *varvev1.Outage) *varvev1.Outage {
 		Open:        o.Open,
 		SinceUnixNs: o.SinceUnixNs,
 		LastUnixNs:  o.LastUnixNs,
+		UntilUnixNs: o.UntilUnixNs,
 		Attempts:    o.Attempts,
 		Links:       each(o.Links, func(link *varvev1.BrokenLink) *varvev1.BrokenLink { return brokenLink(l, link) }),
 		Command:     o.Command,
@@ -48,11 +50,18 @@ func brokenLink(l *tenant.Limit, link *varvev1.BrokenLink) *varvev1.BrokenLink {
 		Open:        link.Open,
 		SinceUnixNs: link.SinceUnixNs,
 		LastUnixNs:  link.LastUnixNs,
+		UntilUnixNs: link.UntilUnixNs,
 		Attempts:    link.Attempts,
 		Server:      link.Server,
 	}
 	if l.Owns(link.From, link.LastUnixNs) {
 		out.Refusal, out.Stalled = link.Refusal, link.Stalled
+	}
+	if link.Partial == nil {
+		return out
+	}
+	if f, ok := present(l).visible(link.Partial, ""); ok {
+		out.Partial = finding.Encode(f)[0]
 	}
 	return out
 }

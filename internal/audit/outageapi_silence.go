@@ -1,0 +1,136 @@
+package audit
+
+import (
+	"slices"
+	"time"
+
+	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/flows"
+	"github.com/varve-net/varve/log"
+	"github.com/varve-net/varve/verdict/finding"
+)
+
+// A client may fail without a flow: no DNS rule shows that its name is gone, or it waits for something else. This file finds the
+// links that were in regular use, and have fallen silent for a known reason.
+
+const (
+	// A link is in regular use after regularAfter connections. It is silent when it has missed as many.
+	regularAfter = 3
+	// faultKnownFor is how long after its end a period may rely on the present probes.
+	faultKnownFor = int64(5 * time.Second)
+)
+
+// usage describes the answered connections of a link. The fields from client on are those of the last one.
+type usage struct {
+	count           uint64
+	firstNS, lastNS int64
+	client, server  string
+	dialled         flows.Dialled
+	revision        log.Revision
+}
+
+// dueNS returns by when the client would have connected again; 0 if it has no habit.
+func (u *usage) dueNS() int64 {
+	if u.count < regularAfter || u.client == "" {
+		return 0
+	}
+	pause := (u.lastNS - u.firstNS) / int64(u.count-1)
+	return u.lastNS + max(minLength, regularAfter*pause)
+}
+
+// hasLostService reports whether the service of the last connection has been deleted since. It may exist again.
+func (u *usage) hasLostService(view fsm.View) bool {
+	x, exists := view.Service(parseService(u.dialled.Service))
+	return u.dialled.Service != "" && u.revision <= view.Revision() && (!exists || x.Created > u.revision)
+}
+
+// run returns the silence after the last connection.
+func (u *usage) run() *varvev1.FailureRun {
+	run := &varvev1.FailureRun{
+		FromUnixNs: u.lastNS,
+		LastUnixNs: u.dueNS(),
+		Client:     u.client,
+		Server:     u.server,
+		Revision:   uint64(u.revision),
+		Silent:     true,
+	}
+	if d := u.dialled; d.Service != "" {
+		run.Services = []*varvev1.DialledService{{Name: d.Service, Port: uint32(d.Port)}}
+	}
+	return run
+}
+
+// addUse takes a flow with answered connections. They may end a silence.
+func (r *reader) addUse(l *readLink, f *flows.Flow) {
+	u, answered := &l.use, f.Replies.Answered
+	wasSilent := u.dueNS() != 0 && u.dueNS() < f.FirstNS && !l.hasFailedSince(u.lastNS)
+	if wasSilent && f.Dialled == u.dialled && u.hasLostService(r.view) {
+		run := u.run()
+		run.RecoveredUnixNs = f.FirstNS
+		addRun(l.LinkHistory, run)
+	}
+	u.count += answered.Count
+	u.firstNS = earlier(u.firstNS, min(f.FirstNS, answered.LastNS))
+	if answered.LastNS >= u.lastNS {
+		u.lastNS, u.revision = answered.LastNS, answered.Revision
+		u.client, u.server, u.dialled = f.SrcName, f.DstName, f.Dialled
+	}
+}
+
+func (l *readLink) hasFailedSince(ns int64) bool { return l.lastRun().GetLastUnixNs() > ns }
+
+// silence returns the run of a link that is silent at the end of the period, if its service or its path is gone; else nil.
+func (r *reader) silence(l *readLink, faults []*varvev1.PathFault) *varvev1.FailureRun {
+	u := &l.use
+	if u.dueNS() == 0 || u.dueNS() > r.toNS || l.hasFailedSince(u.lastNS) {
+		return nil
+	}
+	cutsServerOff := func(fault *varvev1.PathFault) bool {
+		e, exists := r.view.Endpoint(fsm.ParseEndpointRef(u.server))
+		return exists && e.Node == fault.Node && fault.Fault != TooLarge && u.dueNS() > r.toNS-int64(periods[0].length)
+	}
+	if !u.hasLostService(r.view) && !slices.ContainsFunc(faults, cutsServerOff) {
+		return nil
+	}
+	return u.run()
+}
+
+// faults returns what this node's probes show, unless the period is over.
+func (s *OutageService) faults(record *flows.NodeRecord) (all []*varvev1.PathFault) {
+	if s.Reached == nil || record.ToNS < s.Records.Now().UnixNano()-faultKnownFor {
+		return nil
+	}
+	for _, n := range s.Reached() {
+		if n.Fault != "" {
+			all = append(all, &varvev1.PathFault{Node: n.Node, Fault: n.Fault, Mtu: n.Mtu})
+		}
+	}
+	return all
+}
+
+// brokenPath is a fault of the probes that a node sends.
+type brokenPath struct {
+	from string
+	*varvev1.PathFault
+}
+
+// unexplainedPaths returns a gap for each kind of fault that no open outage has. A node that does not answer is a gap already.
+func unexplainedPaths(paths []brokenPath, found []*broken, covered *varvev1.Coverage) (gaps []finding.Gap) {
+	for _, p := range paths {
+		answers := slices.ContainsFunc(covered.Nodes, func(n *varvev1.NodeCoverage) bool { return n.Node == p.Node && n.Problem == "" })
+		isListed := slices.ContainsFunc(found, func(b *broken) bool {
+			nodes := b.place().Nodes
+			return b.Open && (slices.Contains(nodes, p.from) || slices.Contains(nodes, p.Node))
+		})
+		gap := finding.Gap{Kind: finding.PathBroken, Reason: "probes are lost", Nodes: []string{min(p.from, p.Node), max(p.from, p.Node)}}
+		if p.Fault == TooLarge {
+			gap.Reason = "MTU is too small: large probes are lost"
+		}
+		isKnown := slices.ContainsFunc(gaps, func(g finding.Gap) bool { return g.Reason == gap.Reason })
+		if answers && !isListed && !isKnown {
+			gaps = append(gaps, gap)
+		}
+	}
+	return gaps
+}
