@@ -678,10 +678,12 @@ type Policy struct {
 	Revision        uint64                 `protobuf:"varint,4,opt,name=revision,proto3" json:"revision,omitempty"`
 	Specs           []*eventpb.PolicySpec  `protobuf:"bytes,5,rep,name=specs,proto3" json:"specs,omitempty"` // with all defaults filled in
 	// The node's endpoints that it selects, "namespace/name".
-	Endpoints        []string `protobuf:"bytes,6,rep,name=endpoints,proto3" json:"endpoints,omitempty"`
-	ClusterEndpoints uint32   `protobuf:"varint,7,opt,name=cluster_endpoints,json=clusterEndpoints,proto3" json:"cluster_endpoints,omitempty"` // how many endpoints of all nodes it selects
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	Endpoints           []string `protobuf:"bytes,6,rep,name=endpoints,proto3" json:"endpoints,omitempty"`
+	ClusterEndpoints    uint32   `protobuf:"varint,7,opt,name=cluster_endpoints,json=clusterEndpoints,proto3" json:"cluster_endpoints,omitempty"`          // how many endpoints of all nodes it selects
+	AuditedEndpoints    uint32   `protobuf:"varint,8,opt,name=audited_endpoints,json=auditedEndpoints,proto3" json:"audited_endpoints,omitempty"`          // how many of those are in audit mode, by their own setting or that of their node
+	UnenforcedEndpoints uint32   `protobuf:"varint,9,opt,name=unenforced_endpoints,json=unenforcedEndpoints,proto3" json:"unenforced_endpoints,omitempty"` // how many of the others are on a node with --enable-policy=never
+	unknownFields       protoimpl.UnknownFields
+	sizeCache           protoimpl.SizeCache
 }
 
 func (x *Policy) Reset() {
@@ -759,6 +761,20 @@ func (x *Policy) GetEndpoints() []string {
 func (x *Policy) GetClusterEndpoints() uint32 {
 	if x != nil {
 		return x.ClusterEndpoints
+	}
+	return 0
+}
+
+func (x *Policy) GetAuditedEndpoints() uint32 {
+	if x != nil {
+		return x.AuditedEndpoints
+	}
+	return 0
+}
+
+func (x *Policy) GetUnenforcedEndpoints() uint32 {
+	if x != nil {
+		return x.UnenforcedEndpoints
 	}
 	return 0
 }
@@ -2214,7 +2230,7 @@ const file_api_varve_v1_policy_proto_rawDesc = "" +
 	"\x05valid\x18\x01 \x03(\v2\x19.varve.event.v1.PolicyRefR\x05valid\x12-\n" +
 	"\x06errors\x18\x02 \x03(\v2\x15.varve.v1.PolicyErrorR\x06errors\x123\n" +
 	"\bwarnings\x18\x03 \x03(\v2\x17.varve.v1.PolicyWarningR\bwarnings\x12\x1a\n" +
-	"\brevision\x18\x04 \x01(\x04R\brevision\"\x95\x02\n" +
+	"\brevision\x18\x04 \x01(\x04R\brevision\"\xf5\x02\n" +
 	"\x06Policy\x12+\n" +
 	"\x03ref\x18\x01 \x01(\v2\x19.varve.event.v1.PolicyRefR\x03ref\x12\x1a\n" +
 	"\bmanifest\x18\x02 \x01(\tR\bmanifest\x12)\n" +
@@ -2222,7 +2238,9 @@ const file_api_varve_v1_policy_proto_rawDesc = "" +
 	"\brevision\x18\x04 \x01(\x04R\brevision\x120\n" +
 	"\x05specs\x18\x05 \x03(\v2\x1a.varve.event.v1.PolicySpecR\x05specs\x12\x1c\n" +
 	"\tendpoints\x18\x06 \x03(\tR\tendpoints\x12+\n" +
-	"\x11cluster_endpoints\x18\a \x01(\rR\x10clusterEndpoints\"C\n" +
+	"\x11cluster_endpoints\x18\a \x01(\rR\x10clusterEndpoints\x12+\n" +
+	"\x11audited_endpoints\x18\b \x01(\rR\x10auditedEndpoints\x121\n" +
+	"\x14unenforced_endpoints\x18\t \x01(\rR\x13unenforcedEndpoints\"C\n" +
 	"\x13ListPoliciesRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x0e\n" +
 	"\x02at\x18\x02 \x01(\tR\x02at\"\x82\x01\n" +

@@ -620,6 +620,16 @@ func (m *Policy) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
+	if m.UnenforcedEndpoints != 0 {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.UnenforcedEndpoints))
+		i--
+		dAtA[i] = 0x48
+	}
+	if m.AuditedEndpoints != 0 {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.AuditedEndpoints))
+		i--
+		dAtA[i] = 0x40
+	}
 	if m.ClusterEndpoints != 0 {
 		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.ClusterEndpoints))
 		i--
@@ -2382,6 +2392,12 @@ func (m *Policy) SizeVT() (n int) {
 	}
 	if m.ClusterEndpoints != 0 {
 		n += 1 + protohelpers.SizeOfVarint(uint64(m.ClusterEndpoints))
+	}
+	if m.AuditedEndpoints != 0 {
+		n += 1 + protohelpers.SizeOfVarint(uint64(m.AuditedEndpoints))
+	}
+	if m.UnenforcedEndpoints != 0 {
+		n += 1 + protohelpers.SizeOfVarint(uint64(m.UnenforcedEndpoints))
 	}
 	n += len(m.unknownFields)
 	return n
@@ -4711,6 +4727,44 @@ func (m *Policy) unmarshalVTDepth(dAtA []byte, dEpTh int) error {
 				b := dAtA[iNdEx]
 				iNdEx++
 				m.ClusterEndpoints |= uint32(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+		case 8:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field AuditedEndpoints", wireType)
+			}
+			m.AuditedEndpoints = 0
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				m.AuditedEndpoints |= uint32(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+		case 9:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field UnenforcedEndpoints", wireType)
+			}
+			m.UnenforcedEndpoints = 0
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				m.UnenforcedEndpoints |= uint32(b&0x7F) << shift
 				if b < 0x80 {
 					break
 				}

@@ -141,6 +141,24 @@ func TestAPolicyInAuditModeIsNotShownAsEnforced(t *testing.T) {
 	s.want("audit why --from web --to db-0 --port 80 -o wide", 0, "audit mode lets it pass", "ingress default/db-0 audit")
 }
 
+func TestAPolicyThatItsEndpointsDoNotEnforceIsMarked(t *testing.T) {
+	t.Parallel()
+	s := newStory(t)
+	s.want("policy list", 0, "db", "!not enforced")
+	s.stop("db-0")
+	s.fact(testevent.Endpoint("alpha", "db-1", 101, func(e *eventpb.EndpointCreated) { e.Labels["app"], e.PolicyAuditMode = "db", true }))
+	s.want("policy list", 0, "1 (audit mode: not enforced)")
+	s.start("db-2", "db")
+	s.want("policy list", 0, "2 (audit mode: not enforced on 1)")
+	setNode := func(change func(*eventpb.NodeJoined)) {
+		s.fact(testevent.Node("alpha", func(n *eventpb.NodeJoined) { n.EndpointCidrs = []string{"10.0.0.0/24"} }, change))
+	}
+	setNode(func(n *eventpb.NodeJoined) { n.PolicyAuditMode = true })
+	s.want("policy get np/default/db", 0, "(audit mode: not enforced)")
+	setNode(func(n *eventpb.NodeJoined) { n.EnablePolicy = "never" })
+	s.want("policy list", 0, "2 (audit mode, --enable-policy=never: not enforced)")
+}
+
 func TestADiffThatOnlyCutsGREIsAChange(t *testing.T) {
 	t.Parallel()
 	const pod = "{apiVersion: v1, kind: Pod, metadata: {name: a, labels: {app: a}}, spec: {containers: [{name: c, image: x}]}}\n"

@@ -115,12 +115,26 @@ Show one policy. With -o yaml or -o json it prints the manifest as it was applie
 	return namespaced.WithFlag(conn, out, cmdline.WithAt(out, out.WithFlag(cmd), &at), namespaced.Default)
 }
 
-// auditNote follows the endpoints of a policy that only reports what it would drop.
+// auditNote follows the endpoints of a policy that is not enforced on all of them.
 func auditNote(p *varvev1.Policy) string {
 	if slices.ContainsFunc(p.GetSpecs(), (*eventpb.PolicySpec).GetAudit) {
 		return " (audit mode: not enforced)"
 	}
-	return ""
+	var reasons []string
+	if p.GetAuditedEndpoints() > 0 {
+		reasons = append(reasons, "audit mode")
+	}
+	if p.GetUnenforcedEndpoints() > 0 {
+		reasons = append(reasons, "--enable-policy=never")
+	}
+	switch exempt := p.GetAuditedEndpoints() + p.GetUnenforcedEndpoints(); exempt {
+	case 0:
+		return ""
+	case p.GetClusterEndpoints():
+		return fmt.Sprintf(" (%s: not enforced)", strings.Join(reasons, ", "))
+	default:
+		return fmt.Sprintf(" (%s: not enforced on %d)", strings.Join(reasons, ", "), exempt)
+	}
 }
 
 func showPolicy(out *output.Printer, p *varvev1.Policy) error {

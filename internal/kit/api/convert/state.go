@@ -119,7 +119,7 @@ func Policy(view fsm.View, p *fsm.Policy, node string) *varvev1.Policy {
 		}
 		for _, spec := range p.Policy.Specs {
 			if spec.Selects(id.Labels) {
-				out.ClusterEndpoints++
+				countEndpoint(out, view, ep)
 				if node == "" || ep.Node == node {
 					out.Endpoints = append(out.Endpoints, ep.Ref.String())
 				}
@@ -128,6 +128,17 @@ func Policy(view fsm.View, p *fsm.Policy, node string) *varvev1.Policy {
 		}
 	}
 	return out
+}
+
+// countEndpoint counts an endpoint that a policy selects.
+func countEndpoint(p *varvev1.Policy, view fsm.View, ep *fsm.Endpoint) {
+	p.ClusterEndpoints++
+	switch node, known := view.Node(ep.Node); {
+	case ep.AuditMode, known && node.AuditMode:
+		p.AuditedEndpoints++
+	case known && node.Enforcement == fsm.EnforceNever:
+		p.UnenforcedEndpoints++
+	}
 }
 
 // KnownAddresses returns the addresses of a name, or only the given one.
