@@ -12,6 +12,7 @@ import (
 	"connectrpc.com/connect"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/internal/x/socket"
 	"github.com/varve-net/varve/internal/x/timing"
 )
 
@@ -92,7 +93,7 @@ func (n followedNode) staysInItsEpoch(ctx context.Context, at Position) bool {
 		}
 	}
 	req := connect.NewRequest(&varvev1.StatusRequest{})
-	req.Header().Set(LinearizableHeader, "true")
+	req.Header().Set(LinearizableHeader, socket.Probe)
 	status, err := n.client.Agent.Status(ctx, req)
 	if err != nil {
 		return connect.CodeOf(err) == connect.CodeFailedPrecondition // it belongs to no cluster, so it is never behind

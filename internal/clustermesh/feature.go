@@ -24,7 +24,7 @@ func (Feature) Provide(a *feature.API) {
 		Guard:      a.Guard,
 		Issuer:     a.Issuer,
 	}
-	exporter := &Exporter{Log: a.Log, Past: a.Past, Members: a.Members, Logger: a.Logger}
+	exporter := &Exporter{Log: a.Log, Past: a.Past, Members: a.Members, States: a.States, Logger: a.Logger}
 	a.Provide(mesh, exporter)
 }
 

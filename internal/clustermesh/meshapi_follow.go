@@ -38,6 +38,7 @@ type Exporter struct {
 	Log     states.Source
 	Past    *past.Past
 	Members *membership.Node
+	States  *states.Reader
 	Logger  *slog.Logger
 
 	followers followers
@@ -239,18 +240,16 @@ func (f *followers) begin(ctx context.Context, cluster string) (_ context.Contex
 }
 
 // hasDiverged returns whether the follower has seen another history of this log: a revision that does not exist, or
-// another chain value. It returns an error if this node is not the leader and its log is too short to compare.
+// another chain value. It returns an error if this node's log is too short to compare, and the leader's may not be.
 func (s *Exporter) hasDiverged(ctx context.Context, known *varvev1.FollowClusterRequest) (bool, error) {
 	if known.Revision == 0 {
 		return false, nil
 	}
 	revision := log.Revision(known.Revision)
-	if _, leads := s.Members.Leader(); s.Log.View().Revision() < revision && !leads {
-		wait, cancel := context.WithTimeout(ctx, membership.LeaderTimeout)
-		defer cancel()
-		if err := s.Members.Await(wait, revision); err != nil {
-			return false, connect.NewError(connect.CodeUnavailable, fmt.Errorf("this node's log ends before revision %d; the leader's may not", revision))
-		}
+	wait, cancel := context.WithTimeout(ctx, membership.LeaderTimeout) // the follower tries again, also at other nodes
+	defer cancel()
+	if err := s.States.AwaitRevision(wait, "revision", revision); err != nil {
+		return false, err
 	}
 	if s.Log.View().Revision() < revision {
 		return true, nil

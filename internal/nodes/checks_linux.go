@@ -23,13 +23,15 @@ func logChecks(n *node.Agent) []component.Component {
 	}
 }
 
+const remedyForAppends = "start or repair the voters that `varve cluster status` names"
+
 // checkAppends checks that the cluster takes events of this node.
 func checkAppends(n *node.Agent) (string, error) {
 	if err := n.DiskErr(); err != nil {
 		return "", err
 	}
 	if err := n.AppendsErr(); err != nil {
-		return "", fmt.Errorf("nothing can be appended; the last policies stay in force: %w", err)
+		return "", fmt.Errorf("nothing can be appended; the last policies stay in force: %w; %s", err, remedyForAppends)
 	}
 	return "accepted", nil
 }

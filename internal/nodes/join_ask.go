@@ -17,6 +17,7 @@ import (
 	"github.com/varve-net/varve/cluster/trust"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/fsm/recorded"
+	"github.com/varve-net/varve/internal/x/socket"
 )
 
 const (
@@ -92,7 +93,7 @@ func askNode(ctx context.Context, credentials *trust.Credentials, address string
 	a.status, a.address = status.Msg, address
 	// The leader must prove a quorum without this node. A leader that needs this node's vote would lose it for good.
 	request := connect.NewRequest(&varvev1.ClusterStatusRequest{})
-	request.Header().Set(api.LinearizableHeader, "true")
+	request.Header().Set(api.LinearizableHeader, socket.Probe)
 	if s, err := c.Cluster.Status(ctx, request); err == nil && !s.Msg.Partial {
 		// The node that answers names the leader later, also if the state knows none of the voters.
 		a.voters = []epoch.Voter{{ID: a.status.ServerId, Name: a.status.Node, Address: address}}

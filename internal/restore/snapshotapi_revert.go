@@ -3,6 +3,7 @@ package restore
 import (
 	"context"
 	"errors"
+	"slices"
 
 	"connectrpc.com/connect"
 
@@ -21,7 +22,7 @@ const maxReverted = 1000
 func (s *SnapshotService) Revert(
 	ctx context.Context, req *connect.Request[varvev1.RevertRequest],
 ) (*connect.Response[varvev1.RestoreSnapshotResponse], error) {
-	have, asked := s.Log.View(), req.Msg.Revisions
+	asked := req.Msg.Revisions
 	if len(asked) == 0 || req.Msg.Revision != 0 {
 		asked = append(asked, req.Msg.Revision)
 	}
@@ -29,6 +30,10 @@ func (s *SnapshotService) Revert(
 		return nil, apierr.Invalid("revisions: %d, want at most %d; `varve snapshot restore --at` undoes all changes since a moment",
 			len(asked), maxReverted)
 	}
+	if err := s.States.AwaitRevision(ctx, "revision", log.Revision(slices.Max(asked))); err != nil {
+		return nil, err
+	}
+	have := s.Log.View()
 	var revisions []log.Revision
 	for _, r := range asked {
 		if r == 0 || log.Revision(r) > have.Revision() {

@@ -21,6 +21,11 @@ import (
 // without a proof is accepted only if unverified is set.
 func (s *SnapshotService) verifySource(ctx context.Context, source *past.Source, unverified bool) (fsm.View, string, error) {
 	v := source.State.View()
+	if v.Cluster() == s.Cluster {
+		if err := s.States.AwaitRevision(ctx, "the revision of the file", v.Revision()); err != nil {
+			return v, "", err
+		}
+	}
 	head, _ := s.Log.Head()
 	switch {
 	case v.Cluster() != s.Cluster:

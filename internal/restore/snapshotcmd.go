@@ -36,6 +36,7 @@ import (
 	"github.com/varve-net/varve/internal/x/owned"
 	"github.com/varve-net/varve/log/raftlog"
 	"github.com/varve-net/varve/log/witness"
+	"github.com/varve-net/varve/verdict/finding"
 )
 
 // The code in snapshotcmd*.go has the commands that save and restore the state: snapshot and log revert.
@@ -317,6 +318,7 @@ func restoreRunning(
 	if err != nil {
 		return err
 	}
+	stale := report.BeforeDryRun(cmd.Context(), c, options.DryRun)
 	stream := c.Snapshots.Restore(cmd.Context())
 	unconfirmed.AskIf(!options.DryRun, stream.RequestHeader())
 	buf := make([]byte, restoreChunk)
@@ -343,7 +345,7 @@ func restoreRunning(
 	if err != nil {
 		return fmt.Errorf("%s: %w", file, err)
 	}
-	return printRestore(out, resp, options.Scope, options.DryRun)
+	return printRestore(out, resp, options.Scope, options.DryRun, stale)
 }
 
 func restoreAt(conn *connection.Connection, out *output.Printer, cmd *cobra.Command, req *varvev1.RestoreAtRequest) error {
@@ -351,18 +353,20 @@ func restoreAt(conn *connection.Connection, out *output.Printer, cmd *cobra.Comm
 	if err != nil {
 		return err
 	}
+	stale := report.BeforeDryRun(cmd.Context(), c, req.DryRun)
 	resp, err := c.Snapshots.RestoreAt(cmd.Context(), unconfirmed.RequestIf(!req.DryRun, req))
 	if err != nil {
 		return err
 	}
-	return printRestore(out, resp, req.Scope, req.DryRun)
+	return printRestore(out, resp, req.Scope, req.DryRun, stale)
 }
 
 func printRestore(
 	out *output.Printer, resp *connect.Response[varvev1.RestoreSnapshotResponse], scope *varvev1.RestoreScope, dryRun bool,
+	stale []finding.Gap,
 ) error {
 	r := resp.Msg
-	return report.PrintBeside(out, r, report.OfChange(unconfirmed.Nodes(resp.Trailer())), func() {
+	return report.PrintBeside(out, r, report.OfChange(unconfirmed.Nodes(resp.Trailer()), stale...), func() {
 		what, same := "restored", "policies and namespaces are the same as in the snapshot"
 		if dryRun {
 			what = "would be restored"

@@ -50,6 +50,7 @@ the rest.` + report.ChangeHelp,
 				}
 				req.Revisions = append(req.Revisions, revision)
 			}
+			stale := report.BeforeDryRun(cmd.Context(), c, req.DryRun)
 			resp, err := c.Snapshots.Revert(cmd.Context(), unconfirmed.RequestIf(!req.DryRun, &req))
 			if err != nil {
 				return err
@@ -68,7 +69,7 @@ the rest.` + report.ChangeHelp,
 			default:
 				what += " reverted"
 			}
-			r := report.OfChange(unconfirmed.Nodes(resp.Trailer()))
+			r := report.OfChange(unconfirmed.Nodes(resp.Trailer()), stale...)
 			return report.PrintBeside(out, resp.Msg, r, func() { printRestored(out, resp.Msg, what, "the events changed no object") })
 		}),
 		ValidArgsFunction: cobra.NoFileCompletions,

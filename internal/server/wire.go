@@ -1,6 +1,7 @@
 package server
 
 import (
+	"context"
 	"crypto/x509"
 	"net/http"
 	"os"
@@ -41,6 +42,14 @@ func newAPI(c Config, handlerFor func(*access.Peer) http.Handler) *feature.API {
 		NotEnforced: c.NotEnforced,
 		LockedDown:  c.LockedDown,
 		OtherNodes:  c.OtherNodes,
+	}
+	if c.Members != nil && c.Members.Peers != nil {
+		a.States.CatchUp = func(ctx context.Context) error {
+			if err := c.Members.CatchUp(ctx); err != nil {
+				return err
+			}
+			return c.Members.Await(ctx, c.Log.View().Revision()) // a View is published before the head
+		}
 	}
 	a.Writer = &changes.Writer{Cluster: c.Cluster, Node: c.Node, Log: c.Log, Past: c.Past, Projector: c.Projector}
 	a.Guard = &middleware.Linearizer{Node: c.Node, Log: c.Log, Members: c.Members}

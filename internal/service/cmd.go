@@ -76,6 +76,7 @@ It also applies Cilium's CRDs for LB-IPAM pools, L2 announcements and BGP.` + re
 			if requestID != "" && len(manifests) > 1 {
 				return exit.Usagef("--request-id: needs a single file, not %d", len(manifests))
 			}
+			stale := report.BeforeDryRun(cmd.Context(), c, dryRun)
 			var all varvev1.ApplyServicesResponse
 			seen := fileargs.Sources{}
 			var behind []*varvev1.NodeBehind
@@ -99,7 +100,7 @@ It also applies Cilium's CRDs for LB-IPAM pools, L2 announcements and BGP.` + re
 					printServicesApplied(out, resp.Msg, dryRun)
 				}
 			}
-			return report.PrintBeside(out, &all, report.OfChange(behind), func() {})
+			return report.PrintBeside(out, &all, report.OfChange(behind, stale...), func() {})
 		}),
 	}
 	flags := cmd.Flags()

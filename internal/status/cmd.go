@@ -2,20 +2,16 @@ package status
 
 import (
 	"bytes"
-	"context"
 	"encoding/hex"
-	"errors"
 	"fmt"
 	"strings"
 	"time"
 
-	"connectrpc.com/connect"
 	"github.com/spf13/cobra"
 
 	"github.com/varve-net/varve/api"
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/fsm/recorded"
-	"github.com/varve-net/varve/internal/kit/cli/calls"
 	"github.com/varve-net/varve/internal/kit/cli/cmdline"
 	"github.com/varve-net/varve/internal/kit/cli/connection"
 	"github.com/varve-net/varve/internal/kit/cli/human"
@@ -27,9 +23,6 @@ import (
 
 // The code in cmd*.go has the commands that report on an installation: status and version.
 
-// waitInterval is how often `varve status --wait` asks the agent.
-const waitInterval = 100 * time.Millisecond
-
 // Command returns `varve status`.
 func Command(conn *connection.Connection, out *output.Printer) *cobra.Command {
 	var req varvev1.StatusRequest
@@ -39,54 +32,39 @@ func Command(conn *connection.Connection, out *output.Printer) *cobra.Command {
 		Short: "Show the health of the agent and its tables",
 		Long: `
 Show what fails on this node, with its remedy, and then a summary. -o wide adds all checks,
-the tables in the kernel, and the digests. The exit code is 1 if a check fails or a map
-differs. A reader who sees only some namespaces gets their names, and
+the tables in the kernel, and the digests. The exit code is 1 if a check fails, a map
+differs or a voter is down. A reader who sees only some namespaces gets their names, and
 the exit code 4.
 
 --verify reads every BPF map back and compares it with what the log asks for. --wait waits
-until all checks pass. --verbose is like -o wide, and shows which nodes reach which others, and one endpoint on
-each: the latency of the last answer, and how many of the last ten probes were lost.`,
+until this node passes its checks, and enforces all that the leader has acknowledged. It
+does not wait for other voters. --verbose is like -o wide, and shows which nodes reach which
+others, and one endpoint on each: the latency of the last answer, and how many of the last
+ten probes were lost.`,
 		Example: "  varve status\n  varve status -o wide\n  varve status --verify\n  varve status --verbose\n  varve status --wait=30s",
 		Args:    cmdline.NoArgs,
 		RunE: conn.WithClient(func(c *api.Client, cmd *cobra.Command, _ []string) error {
-			ctx := cmd.Context()
-			if wait > 0 { // also for an agent that does not answer at all
-				var cancel context.CancelFunc
-				ctx, cancel = context.WithTimeout(ctx, wait+calls.LastAnswerTimeout)
-				defer cancel()
-			}
-			ask := func() (*connect.Response[varvev1.StatusResponse], error) {
-				return c.Agent.Status(ctx, connect.NewRequest(&req))
-			}
-			resp, err := ask()
-			warned := false
-			for end := time.After(wait); wait > 0 && (err != nil || !healthy(resp.Msg, req.Verify)); resp, err = ask() {
-				if old, ok := errors.AsType[*api.OldAgentError](err); ok && !warned {
-					out.Warn("waiting for a newer agent: " + old.Error())
-					warned = true
-				}
-				select {
-				case <-end:
-					wait = 0
-				case <-cmd.Context().Done():
-					return cmd.Context().Err()
-				case <-time.After(waitInterval):
-				}
+			var s *varvev1.StatusResponse
+			var err error
+			if wait > 0 {
+				s, err = awaitReady(cmd.Context(), c, out, &req, wait)
+			} else {
+				s, err = askWithQuorum(cmd.Context(), c, &req)
 			}
 			if err != nil {
 				return err
 			}
-			if resp.Msg.Limit != nil {
-				return showLimit(out, resp.Msg)
+			if s.Limit != nil {
+				return showLimit(out, s)
 			}
-			answer := finding.Report{Broken: !healthy(resp.Msg, req.Verify)}
-			return report.Print(out, resp.Msg, answer, func() { showStatus(conn, out, resp.Msg, &req) })
+			answer := finding.Report{Broken: !healthy(s, req.Verify)}
+			return report.Print(out, s, answer, func() { showStatus(conn, out, s, &req) })
 		}),
 	}
 	cmd.Flags().BoolVar(&req.Verify, "verify", false, "compare all BPF maps with the tables computed from the log")
 	cmd.Flags().BoolVar(&req.Reach, "verbose", false, "show all details, and which nodes reach each other, with latency and loss")
 	cmd.Flags().Var(cmdline.Duration(&wait, 0), "wait",
-		"wait until the agent answers and is healthy, at most this long")
+		"wait until the agent is healthy and has caught up, at most this long")
 	cmd.Flags().Lookup("wait").NoOptDefVal = "5m"
 	return out.WithFlag(cmd)
 }

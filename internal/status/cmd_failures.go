@@ -29,6 +29,7 @@ var remedies = map[string]string{
 	"backends":    remedyForRaft,
 	"bgp":         "see the sessions with `varve bgp peers`, and compare them with the routers' settings",
 	"border":      remedyForHost,
+	"catch-up":    remedyForRaft,
 	"clock":       "synchronize the clocks of all nodes, for example with NTP",
 	"clustermesh": "find the cluster with `varve clustermesh status`, and check that its nodes can be reached",
 	"drift":       "stop the program that changes varve's objects; `varve status --verify` shows what still differs",
@@ -42,8 +43,10 @@ var remedies = map[string]string{
 	"maps":        remedyForMaps,
 	"nodes":       remedyForPath,
 	"past":        "find the node with the other history: `varve log verify`",
+	"quorum":      remedyForRaft,
 	"raft":        remedyForRaft,
 	"tunnel":      remedyForPath,
+	"voters":      remedyForRaft,
 }
 
 func failures(checks []*varvev1.Check) []*varvev1.Check {

@@ -117,7 +117,7 @@ func (w *staleCluster) wantCopiesMarked(m *testcluster.Machine, old bool) {
 func (w *staleCluster) check(m *testcluster.Machine, isWorker bool, c call, own *strings.Replacer) {
 	code, says := 3, "leader"
 	switch {
-	case c.needs == nothing && c.command == "apply": // a dry run, which judges by the node's own log
+	case c.needs == nothing && strings.Contains(c.args, "--dry-run"): // it judges by the node's own log
 		code, says = 4, "may lack changes"
 	case c.needs == nothing && c.command == "endpoint label":
 		code, says = 4, "may not enforce it yet"

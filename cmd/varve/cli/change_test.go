@@ -35,6 +35,10 @@ func TestDeleteNothing(t *testing.T) {
 			t.Errorf("%s --ignore-not-found: %+v, want exit code 0", command, got)
 		}
 	}
+	f.fail(v1c.NamespaceServiceListProcedure, connect.CodePermissionDenied, "you may not list namespaces")
+	if got := varve(t, f, "", "policy", "delete", "web", "--ignore-not-found"); got.code != exit.Yes || got.stderr != "" {
+		t.Errorf("without the right to list namespaces: %+v, want exit code 0", got)
+	}
 	// If one does not exist, the others are still deleted.
 	f.on(v1c.PolicyServiceListProcedure, &varvev1.ListPoliciesResponse{Policies: []*varvev1.Policy{webPolicy()}})
 	f.on(v1c.PolicyServiceDeleteProcedure, &varvev1.DeletePolicyResponse{Revision: 44})

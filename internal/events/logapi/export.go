@@ -26,7 +26,7 @@ func (s *Service) Export(
 	if err != nil {
 		return err
 	}
-	if err := s.awaitRevision(ctx, "first", req.Msg.First, log.Revision(req.Msg.First)); err != nil {
+	if err := s.States.AwaitRevision(ctx, "first", log.Revision(req.Msg.First)); err != nil {
 		return err
 	}
 	first, last, err := s.span(ctx, req.Msg, keep)

@@ -1,10 +1,10 @@
 package logapi
 
 import (
+	"cmp"
 	"context"
+	"math"
 	"slices"
-	"strconv"
-	"strings"
 
 	"connectrpc.com/connect"
 
@@ -59,18 +59,12 @@ func (s *Service) readMatches(
 // span returns the first and last revision that a request asks for. If there are none, first is greater than
 // last. It waits a moment for those that the node lacks, but other nodes have.
 func (s *Service) span(ctx context.Context, req *varvev1.ReadRequest, keep subscription.Filter) (first, last log.Revision, err error) {
-	for _, named := range []struct {
-		field            string
-		value, mustExist uint64
-	}{
-		{"last", req.Last, req.Last},
-		{"first", req.First, max(req.First, 1) - 1}, // a reader may ask whether there is a new record
-		{"until", revisionIn(req.Until), revisionIn(req.Until)},
-		{"since", revisionIn(req.Since), revisionIn(req.Since)},
-	} {
-		if err := s.awaitRevision(ctx, named.field, named.value, log.Revision(named.mustExist)); err != nil {
-			return 0, 0, err
-		}
+	if err := s.States.AwaitRevision(ctx, "last", log.Revision(req.Last)); err != nil {
+		return 0, 0, err
+	}
+	// A reader may ask whether there is a new record.
+	if err := s.States.AwaitRevision(ctx, "the revision before first", log.Revision(max(req.First, 1)-1)); err != nil {
+		return 0, 0, err
 	}
 	err = s.whenFetched(ctx, func() (err error) {
 		first, last, err = s.bounds(ctx, req)
@@ -85,25 +79,10 @@ func (s *Service) span(ctx context.Context, req *varvev1.ReadRequest, keep subsc
 	return first, last, err
 }
 
-// revisionIn returns the revision that a moment names, or 0 if it is a time.
-func revisionIn(moment string) uint64 {
-	revision, err := strconv.ParseUint(strings.TrimSpace(moment), 10, 64)
-	if err != nil {
-		return 0
-	}
-	return revision
-}
-
-// bounds is span without the tail, and without waiting.
+// bounds is span without the tail, and without waiting for records that the node is fetching.
 func (s *Service) bounds(ctx context.Context, req *varvev1.ReadRequest) (first, last log.Revision, err error) {
-	first, last = log.Revision(req.First), log.Revision(req.Last)
-	head, _ := s.Log.Head()
-	if first == 0 {
-		first = s.oldest()
-	}
-	if last == 0 || last > head {
-		last = head
-	}
+	first = cmp.Or(log.Revision(req.First), s.oldest())
+	last = cmp.Or(log.Revision(req.Last), math.MaxUint64)
 	if req.Since != "" {
 		m, err := s.States.Moment(ctx, "since", req.Since)
 		if err != nil {
@@ -118,7 +97,8 @@ func (s *Service) bounds(ctx context.Context, req *varvev1.ReadRequest) (first, 
 		}
 		last = min(last, m.Revision)
 	}
-	return first, last, nil
+	head, _ := s.Log.Head() // after the moments, for which the node may have caught up
+	return first, min(last, head), nil
 }
 
 // firstTailWindow is how many records tailStart reads at least.

@@ -90,29 +90,12 @@ func (s *Service) CheckResume(ctx context.Context, after log.Revision, chain []b
 // awaitPosition lets the node catch up with a reader that comes from another one. It fails if the node cannot tell
 // whether the log has that revision.
 func (s *Service) awaitPosition(ctx context.Context, after log.Revision) error {
-	return s.awaitRevision(ctx, "after", uint64(after), after)
-}
-
-// awaitRevision is awaitPosition for any field of a request. The error names the field and its value.
-func (s *Service) awaitRevision(ctx context.Context, field string, value uint64, revision log.Revision) error {
-	if head, _ := s.Log.Head(); revision <= head || s.Members == nil || s.Members.Peers == nil {
-		return nil
-	}
-	ctx, cancel := context.WithTimeout(ctx, membership.LeaderTimeout)
+	ctx, cancel := context.WithTimeout(ctx, membership.LeaderTimeout) // the reader tries again, also at other nodes
 	defer cancel()
-	err := s.Members.CatchUp(ctx)
-	if err == nil { // a View is published before the head
-		err = s.Members.Await(ctx, s.Log.View().Revision())
-	}
-	if head, _ := s.Log.Head(); err != nil && revision > head {
-		return connect.NewError(connect.CodeUnavailable, fmt.Errorf(
-			"%s: %d, but this node has only revision %d, and gets no later ones from a leader; try again, or at another node: %s",
-			field, value, head, apierr.Message(err)))
-	}
-	return nil
+	return s.States.AwaitRevision(ctx, "after", after)
 }
 
-// awaitWitnessed is awaitPosition for signed heads. It leaves invalid ones to [witnesses.Checker.Check].
+// awaitWitnessed lets the node catch up with signed heads. It leaves invalid ones to [witnesses.Checker.Check].
 func (s *Service) awaitWitnessed(ctx context.Context, lines []string) error {
 	var newest log.Revision
 	for _, line := range lines {
@@ -120,7 +103,7 @@ func (s *Service) awaitWitnessed(ctx context.Context, lines []string) error {
 			newest = max(newest, h.Revision)
 		}
 	}
-	return s.awaitRevision(ctx, "the revision of a witness", uint64(newest), newest)
+	return s.States.AwaitRevision(ctx, "the revision of a witness", newest)
 }
 
 // adviceOnEpochs says from where a reader must read again, whose records up to a revision may be of an older epoch. It

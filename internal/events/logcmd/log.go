@@ -6,6 +6,7 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
+	"strconv"
 	"strings"
 	"time"
 
@@ -113,38 +114,45 @@ func withSpan(out *output.Printer, cmd *cobra.Command, req *varvev1.ReadRequest)
 }
 
 func logTail(conn *connection.Connection, out *output.Printer) *cobra.Command {
-	filter := &varvev1.Filter{}
+	req := &varvev1.ReadRequest{Filter: &varvev1.Filter{}}
 	var follow bool
-	var lines uint64
 	cmd := &cobra.Command{
 		Use:   "tail",
 		Short: "Show the newest records, and with -f also new ones",
 		Example: `
   varve log tail
-  varve log tail -f -n 0 --stream policy/`,
+  varve log tail -f -n 0 --stream policy/
+  varve log tail -f --since 17 -o json`,
 		Args: cmdline.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if err := checkFilter(filter); err != nil {
+			if err := checkFilter(req.Filter); err != nil {
 				return err
 			}
 			c, err := conn.Dial(cmd.Context())
 			if err != nil {
 				return err
 			}
-			return tailLog(cmd.Context(), out, c, filter, lines, follow)
+			if req.Since != "" {
+				req.Tail = 0
+			}
+			return tailLog(cmd.Context(), out, c, req, follow)
 		},
 	}
 	cmd.Flags().BoolVarP(&follow, "follow", "f", false,
 		"also show each new record, until interrupted, or until no node of --server has answered for 30s")
-	cmd.Flags().Uint64VarP(&lines, "lines", "n", 10, "how many of the newest records")
-	withFilter(cmd, filter)
+	cmd.Flags().Uint64VarP(&req.Tail, "lines", "n", 10, "how many of the newest records")
+	cmd.Flags().Var(cmdline.MomentFlag(out, &req.Since), "since", "all records after this revision or time: "+cmdline.MomentHelp)
+	_ = cmd.RegisterFlagCompletionFunc("since", cobra.NoFileCompletions)
+	cmd.MarkFlagsMutuallyExclusive("lines", "since")
+	withFilter(cmd, req.Filter)
 	return out.WithFlag(cmd)
 }
 
 // tailLog prints the last records. With follow, it then prints new ones.
-func tailLog(ctx context.Context, out *output.Printer, c *api.Client, filter *varvev1.Filter, lines uint64, follow bool) error {
+func tailLog(ctx context.Context, out *output.Printer, c *api.Client, req *varvev1.ReadRequest, follow bool) error {
+	filter := req.Filter
 	printer := recordPrinter{out: out, withChanges: len(filter.StreamPrefixes) > 0}
-	at, err := lastRecords(ctx, c, filter, lines, printer.print)
+	at, err := lastRecords(ctx, c, req, printer.print)
 	if err != nil || !follow {
 		return err
 	}
@@ -154,7 +162,7 @@ func tailLog(ctx context.Context, out *output.Printer, c *api.Client, filter *va
 	if errors.Is(err, api.ErrNewEpoch) || errors.Is(err, api.ErrOtherLog) || errors.Is(err, api.ErrGap) { // the error says where to go on
 		fmt.Fprintf(out.Stderr, "the output ends at revision %d\n", at.Revision)
 	} else if err != nil {
-		fmt.Fprintf(out.Stderr, "the output ends at revision %d; `varve log read --from %d` has the rest\n", at.Revision, at.Revision+1)
+		fmt.Fprintf(out.Stderr, "the output ends at revision %d; `varve log tail -f --since %[1]d` continues there\n", at.Revision)
 	}
 	return err
 }
@@ -179,24 +187,28 @@ func retryTail(ctx context.Context, out *output.Printer) func(error) error {
 	}
 }
 
-// lastRecords calls fn for the last n records that match the filter. It returns the position up to which it has read.
+// lastRecords calls fn for the records that the Filter of a request chooses, with its Since or Tail. It returns the position
+// up to which it has read.
 func lastRecords(
-	ctx context.Context, c *api.Client, filter *varvev1.Filter, n uint64, fn func(*varvev1.Record) error,
+	ctx context.Context, c *api.Client, req *varvev1.ReadRequest, fn func(*varvev1.Record) error,
 ) (end api.Position, err error) {
+	if _, err := strconv.ParseUint(req.Since, 10, 64); err == nil {
+		// This read is empty. The node answers it when it has the revision, so the position below is not before that.
+		if err := calls.ReadLog(ctx, c, &varvev1.ReadRequest{Since: req.Since, Until: req.Since}, fn); err != nil {
+			return end, err
+		}
+	}
 	status, err := c.Agent.Status(ctx, connect.NewRequest(&varvev1.StatusRequest{}))
 	if err != nil {
 		return end, err
 	}
 	head := status.Msg.Revision
 	end = (api.Position{Revision: head, Chain: status.Msg.Chain, Epoch: status.Msg.Epoch})
-	if head == 0 || n == 0 {
+	wantsNone := req.Tail == 0 && req.Since == ""
+	if head == 0 || wantsNone {
 		return end, nil
 	}
-	stream, err := c.Log.Read(ctx, connect.NewRequest(&varvev1.ReadRequest{Last: head, Filter: filter, Tail: n}))
-	if err != nil {
-		return end, err
-	}
-	return end, calls.Receive(ctx, stream, false, fn)
+	return end, calls.ReadLog(ctx, c, &varvev1.ReadRequest{Last: head, Filter: req.Filter, Since: req.Since, Tail: req.Tail}, fn)
 }
 
 // recordPrinter prints records one by one, as lines of a table or as items of the chosen format.

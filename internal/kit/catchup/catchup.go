@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// Timeout is how long a change waits for a leader. It is as long as an append waits.
+// Timeout is how long a change or a linearizable read waits for a leader. It is as long as an append waits.
 const Timeout = 10 * time.Second
 
 // BeforeChange is the value of api.LinearizableHeader in a read from which the client computes a change. Such a read

@@ -53,6 +53,7 @@ counts the nodes. With --dry-run the agent checks everything and says what it wo
 			if one && len(manifests) > 1 {
 				return exit.Usagef("--expected-revision and --request-id: need a single file, not %d", len(manifests))
 			}
+			stale := report.BeforeDryRun(cmd.Context(), c, dryRun)
 			if len(manifests) > 1 {
 				if err := validateAll(cmd.Context(), c, manifests, dryRun); err != nil {
 					return err
@@ -86,7 +87,7 @@ counts the nodes. With --dry-run the agent checks everything and says what it wo
 					printApplied(out, resp.Msg, dryRun)
 				}
 			}
-			return report.PrintBeside(out, &applied, report.OfChange(applied.Behind), func() {})
+			return report.PrintBeside(out, &applied, report.OfChange(applied.Behind, stale...), func() {})
 		}),
 	}
 	flags := cmd.Flags()

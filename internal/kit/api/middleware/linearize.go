@@ -64,13 +64,18 @@ func (l interceptor) wait(ctx context.Context, h http.Header, writes bool) error
 	case l.guard.Members == nil:
 		return apierr.FailedPrecondition("linearizable: this node belongs to no cluster")
 	}
-	ctx, cancel := context.WithTimeout(ctx, fanout.ReachTimeout)
+	isProbe := h.Get(api.LinearizableHeader) == socket.Probe
+	patience := catchup.Timeout // a read outlasts an election, as a change does
+	if isProbe {
+		patience = fanout.ReachTimeout
+	}
+	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
 	err := l.guard.Members.CatchUp(ctx)
 	switch {
 	case err == nil:
 		return nil
-	case h.Get(api.LinearizableHeader) == socket.Probe:
+	case isProbe:
 		return connect.NewError(connect.CodeUnavailable,
 			fmt.Errorf("node %s may lack changes of the cluster, and cannot catch up: %s", l.guard.Node, apierr.Message(err)))
 	}

@@ -6,6 +6,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strconv"
+	"strings"
 	"time"
 
 	"connectrpc.com/connect"
@@ -47,6 +49,8 @@ type Reader struct {
 	Current    func() error
 	Reported   func(context.Context) map[string]log.Revision
 	OtherNodes fanout.Nodes
+	// CatchUp returns nil when Past has all that the leader has acknowledged. It is nil without a cluster.
+	CatchUp func(context.Context) error
 }
 
 // State is the state that a request is about: the current one, or one of the past.
@@ -80,8 +84,13 @@ func (r *Reader) At(ctx context.Context, at string) (*State, error) {
 	}, nil
 }
 
-// Moment resolves a field of a request to a revision and a time.
+// Moment resolves a field of a request to a revision and a time. It waits for a revision as [Reader.AwaitRevision] does.
 func (r *Reader) Moment(ctx context.Context, field, text string) (past.Moment, error) {
+	if revision, err := strconv.ParseUint(strings.TrimSpace(text), 10, 64); err == nil {
+		if err := r.AwaitRevision(ctx, field, log.Revision(revision)); err != nil {
+			return past.Moment{}, err
+		}
+	}
 	m, err := r.Past.Resolve(ctx, text)
 	if err != nil {
 		return m, apierr.FromPast(ctx, fmt.Errorf("%s: %w", field, err))

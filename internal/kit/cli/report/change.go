@@ -11,6 +11,7 @@ import (
 
 	"github.com/varve-net/varve/api"
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/internal/kit/cli/calls"
 	"github.com/varve-net/varve/internal/kit/cli/output"
 	"github.com/varve-net/varve/internal/kit/coverage"
 	"github.com/varve-net/varve/internal/kit/unconfirmed"
@@ -22,9 +23,18 @@ const ChangeHelp = `
 
 The exit code is 4 if the change is recorded, but a node has not confirmed it in time.`
 
-// OfChange returns the report of a change that some nodes have not confirmed.
-func OfChange(behind []*varvev1.NodeBehind) finding.Report {
-	return finding.Report{Gaps: coverage.Behind(behind)}
+// OfChange returns the report of a change that some nodes have not confirmed. stale is the result of [BeforeDryRun].
+func OfChange(behind []*varvev1.NodeBehind, stale ...finding.Gap) finding.Report {
+	return finding.Report{Gaps: append(coverage.Behind(behind), stale...)}
+}
+
+// BeforeDryRun lets the node catch up with its leader, if dryRun is true. It returns a gap if the node cannot, because the
+// node then answers from a copy of the log that may be old.
+func BeforeDryRun(ctx context.Context, c *api.Client, dryRun bool) []finding.Gap {
+	if !dryRun {
+		return nil
+	}
+	return calls.CopyReport(calls.CatchUpWithLeader(ctx, c)).Gaps
 }
 
 // dryRunner is a request that can ask for a dry run.
@@ -54,10 +64,12 @@ func EndDeletions(
 ) error {
 	if failed == nil && len(deleted.Deleted) == 0 {
 		resp, err := c.Namespaces.List(ctx, unconfirmed.RequestIf(true, new(varvev1.ListNamespacesRequest)))
-		if err != nil {
+		switch {
+		case err == nil:
+			behind = unconfirmed.Nodes(resp.Trailer())
+		case connect.CodeOf(err) != connect.CodePermissionDenied: // such a caller may not learn about nodes either
 			return err
 		}
-		behind = unconfirmed.Nodes(resp.Trailer())
 	}
 	r := OfChange(behind)
 	if out.Format == output.Table {
