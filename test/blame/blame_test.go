@@ -23,7 +23,13 @@ import (
 
 var binary string
 
-func TestMain(m *testing.M) { os.Exit(testbin.Main(m, &binary)) }
+func TestMain(m *testing.M) {
+	if target := os.Getenv(clientEnv); target != "" {
+		runClient(target)
+		return
+	}
+	os.Exit(testbin.Main(m, &binary))
+}
 
 func TestEachBreakIsBlamedOnItsAuthor(t *testing.T) {
 	t.Parallel()

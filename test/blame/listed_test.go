@@ -18,7 +18,7 @@ import (
 	"github.com/varve-net/varve/verdict/finding"
 )
 
-var rounds = flag.Int("rounds", 100, "how many rounds TestRandomOutagesAreListed has")
+var mutationRounds = flag.Int("mutation-rounds", 100, "how many rounds TestRandomOutagesAreListed has")
 
 // listedWithin is how long an outage may be missing in the list.
 const listedWithin = 30 * time.Second
@@ -29,7 +29,7 @@ func TestRandomOutagesAreListed(t *testing.T) {
 	seed := testseed.Get(t)
 	w := newSharedCluster(t)
 	var s tally
-	for number := range *rounds {
+	for number := range *mutationRounds {
 		t.Run(fmt.Sprint(number), func(t *testing.T) { w.with(t).breakSeveral(rand.New(rand.NewPCG(seed, uint64(number))), number, &s) })
 	}
 	slices.Sort(s.times)
