@@ -138,6 +138,7 @@ func (b *block) flowsProto() *flowpb.Block {
 			}
 		}
 		out.DialledService, out.DialledPort = strings.add(f.Dialled.Service), uint32(f.Dialled.Port)
+		out.SourceZone, out.DestinationZone = strings.add(f.Zones.Src), strings.add(f.Zones.Dst)
 		f.encodeReplies(out)
 		f.Volume.encode(out)
 		switch {
@@ -283,7 +284,7 @@ func (b *block) setFlows(pb *flowpb.Block) error {
 	for i, f := range rows {
 		r := f.Request
 		indexes := []uint32{
-			f.SourceName, f.DestinationName, f.DialledService,
+			f.SourceName, f.DestinationName, f.DialledService, f.SourceZone, f.DestinationZone,
 			r.GetProtocol(), r.GetMethod(), r.GetPath(), r.GetHost(), r.GetRule(), r.GetProblem(),
 		}
 		for _, index := range slices.Concat(indexes, f.Rules, f.DnsNames) {
@@ -307,6 +308,7 @@ func (b *block) setFlows(pb *flowpb.Block) error {
 				Dialled: Dialled{texts[f.DialledService], uint16(f.DialledPort)},
 			},
 			Volume:    decodeVolume(f),
+			Zones:     Zones{texts[f.SourceZone], texts[f.DestinationZone]},
 			LatencyNS: int64(r.GetLatencyNs()),
 			FirstNS:   b.fromNS + int64(f.FirstNs), LastNS: b.fromNS + int64(f.LastNs), Count: f.Count,
 			FirstRevision: log.Revision(f.FirstRevision), LastRevision: log.Revision(f.FirstRevision + f.MoreRevisions),

@@ -13,9 +13,14 @@ func (Feature) Agent() node.Hooks {
 	return node.Hooks{
 		Settings: addSettings,
 		Check:    checkSettings,
-		Metrics:  func(m *metrics.Metrics) { m.Declare(descBytes, descEvents, descMissing, descOldest) },
+		Metrics:  declareMetrics,
 		Scrape:   scrape,
 	}
+}
+
+func declareMetrics(m *metrics.Metrics) {
+	m.Declare(descBytes, descEvents, descMissing, descOldest)
+	m.Declare(descTrafficBytes, descTrafficPackets, descTrafficStalls, descZoneBytes)
 }
 
 func addSettings(l *setting.List, c *node.Config) {
@@ -59,6 +64,7 @@ func scrape(n *node.Agent, s metrics.Scrape) {
 	if store == nil {
 		return
 	}
+	scrapeTotals(store, s)
 	st := store.Stats()
 	s.Set(descBytes, float64(st.Bytes))
 	s.Set(descEvents, float64(st.Observed))

@@ -84,6 +84,8 @@ type Flow struct {
 	Replies Replies
 	// Volume has what the connections have carried in the period of the row. It is zero in older records.
 	Volume Volume
+	// Zones is zero in older records. A summary has it only in the rows that have volume or stalls.
+	Zones Zones
 }
 
 // MaxPause is how long before a period readers look for a clean stop; see [Gap.Stopped].

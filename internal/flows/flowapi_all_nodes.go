@@ -26,6 +26,8 @@ type allFlows struct {
 	service *FlowService
 	filter  *varvev1.FlowFilter
 	keep    flowFilter
+
+	withTransfers bool // as in ObserveRequest
 }
 
 // observeAll sends the flows of all nodes.
@@ -39,7 +41,7 @@ func (s *FlowService) observeAll(ctx context.Context, req *varvev1.ObserveReques
 	if from > cmp.Or(to, math.MaxInt64) {
 		return apierr.Invalid("since: is after until")
 	}
-	a := &allFlows{service: s, filter: req.Filter, keep: keep}
+	a := &allFlows{service: s, filter: req.Filter, keep: keep, withTransfers: req.WithTransfers}
 	a.Period, a.Read = &varvev1.FlowPeriod{FromUnixNs: from, ToUnixNs: to}, a.readNode
 	a.Last, a.Follow, a.Send = int(min(req.Last, math.MaxInt32)), req.Follow, send
 	a.WithGaps = req.WithDoubts
@@ -105,6 +107,7 @@ func (a *allFlows) readNode(ctx context.Context, other *fanout.Node, part fanin.
 		}
 		a.Note(node, func(n *varvev1.NodeCoverage) { CopyCoverage(n, new(varvev1.NodeCoverage)) })
 	}
+	req.WithTransfers = a.withTransfers
 	sent := false
 	take := func(r *varvev1.ObserveResponse) error {
 		switch gap := r.GetGap(); {
@@ -120,6 +123,8 @@ func (a *allFlows) readNode(ctx context.Context, other *fanout.Node, part fanin.
 			return nil
 		case gap != nil:
 			gap.Node = node
+		case !a.keep.matchService(r.GetFlow()): // an agent of cbdaf750 ignores this filter
+			return nil
 		}
 		sent = true
 		return send(r)
@@ -165,13 +170,18 @@ func (a *allFlows) readRecord(ctx context.Context, r *NodeRecord, send sendObser
 	if err != nil {
 		return err
 	}
+	r.WithLateReplies()
 	for _, span := range []time.Duration{time.Minute, time.Hour, 24 * time.Hour, math.MaxInt64} {
 		from := r.FromNS
 		if a.Last > 0 && int64(span) < r.ToNS-from {
 			from = r.ToNS - int64(span)
 		}
 		out := flowSender{node: r.Node, view: a.service.Log.View, keep: a.keep, onMap: onMap, last: uint64(a.Last), send: send}
+		out.withTransfers = a.withTransfers
 		if err := r.Read(ctx, from, r.ToNS, out.flow, nil); err != nil {
+			return err
+		}
+		if err := out.releaseAll(); err != nil {
 			return err
 		}
 		if from == r.FromNS || len(out.kept) == a.Last {

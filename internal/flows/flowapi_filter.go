@@ -27,6 +27,7 @@ type flowFilter struct {
 	kinds             []string       // of requests; a flow matches if it has one of these or of the protocols
 	questions         DNSQueryFilter // nil: all flows
 	seenBy            *tenant.Limit  // nil: all flows
+	services          []string
 }
 
 // ends has the pods and prefixes that one end of a flow must match.
@@ -84,6 +85,12 @@ func newFlowFilter(view fsm.View, f *varvev1.FlowFilter) (flowFilter, error) {
 		}
 		out.anyPath, _ = NewRequestFilter(f.GetHttpMethods(), nil, f.GetHttpStatuses()) // these terms were valid above
 	}
+	out.services = f.GetToServices()
+	for i, service := range out.services {
+		if namespace, name, _ := strings.Cut(service, "/"); namespace == "" || name == "" {
+			return out, apierr.Invalid("filter.to_services[%d]: %q; give NAMESPACE/NAME", i, service)
+		}
+	}
 	for i, p := range f.GetPorts() {
 		if p > 65535 {
 			return out, apierr.Invalid("filter.ports[%d]: %d is not a port; give 0 to 65535", i, p)
@@ -123,6 +130,21 @@ func (f *flowFilter) match(flow *Flow) bool {
 		return false
 	}
 	return f.matchPort(flow) && f.matchProtocol(flow) && f.matchReason(flow) && f.matchRequest(flow) && f.matchEnds(flow)
+}
+
+// matchService is the rest of match. It takes a flow that has its services.
+func (f *flowFilter) matchService(flow *varvev1.Flow) bool {
+	if len(f.services) == 0 {
+		return true
+	}
+	wanted := func(service string) bool {
+		visible := f.seenBy == nil || f.seenBy.Owns(service, flow.GetFirstUnixNs())
+		return visible && slices.Contains(f.services, service)
+	}
+	if flow.GetDialledService() != "" {
+		return wanted(flow.DialledService)
+	}
+	return slices.ContainsFunc(flow.GetServices(), wanted)
 }
 
 func (f *flowFilter) matchProtocol(flow *Flow) bool {

@@ -83,18 +83,22 @@ func (s *FlowService) observeOwn(ctx context.Context, req *varvev1.ObserveReques
 		return err
 	}
 	out := flowSender{node: s.Node, view: s.Log.View, keep: keep, last: req.Last, withGaps: req.WithGaps, send: send}
+	out.withTransfers = req.WithTransfers
 	out.onMap, err = s.Namer.Filter(ctx, req.Filter.GetMap(), s.Node, from, to)
 	if err != nil {
 		return apierr.FromPast(ctx, err)
 	}
-	if req.Follow {
-		return apierr.FromStream(s.Flows.Follow(ctx, from, out.flow, out.gap, out.flush))
+	w := newWindow(from, min(to, s.Flows.Now().UnixNano()), out.flow, out.gap)
+	w.withLate = true
+	switch {
+	case req.Follow:
+		return apierr.FromStream(s.Flows.follow(ctx, w, out.flush))
+	case req.Since == "":
+		err = w.finish(ctx, s.Flows.snapshot(), piece{}, from)
+	default:
+		err = w.readAll(ctx, s.Flows.snapshot(), false)
 	}
-	read := s.Flows.ReadFinest
-	if req.Since == "" {
-		read = s.Flows.Read
-	}
-	if err = read(ctx, from, min(to, s.Flows.Now().UnixNano()), out.flow, out.gap); err == nil {
+	if err == nil {
 		err = out.flush()
 	}
 	return apierr.FromStream(err)
@@ -140,11 +144,25 @@ type flowSender struct {
 
 	withGaps bool  // also send gaps if there is a limit
 	gaps     []Gap // the last ones
+
+	withTransfers bool // as in ObserveRequest
+	held          heldFlows
+	live          bool // flush was called, so nothing is held back any more
 }
 
 func (o *flowSender) flow(f *Flow) error {
-	if !o.keep.match(f) {
+	if (f.isLate() && !f.hasTransfer()) || !o.keep.match(f) {
 		return nil
+	}
+	if err := o.held.release(f.FirstNS, o.pass); err != nil {
+		return err
+	}
+	if f.isLate() {
+		_, f = f.Split()
+		wanted := o.withTransfers || f.Replies.Stalled.Count > 0
+		if o.held.absorb(f) || !wanted {
+			return nil
+		}
 	}
 	from, to, ok := o.onMap.Match(f)
 	if !ok {
@@ -157,7 +175,30 @@ func (o *flowSender) flow(f *Flow) error {
 			told.Services = append(told.Services, of.String())
 		}
 	}
-	r := &varvev1.ObserveResponse{Response: &varvev1.ObserveResponse_Flow{Flow: told}}
+	if !o.keep.matchService(told) {
+		return nil
+	}
+	if o.live {
+		return o.pass(heldFlow{flow: told})
+	}
+	o.held.hold(f, told)
+	return nil
+}
+
+func (o *flowSender) gap(g Gap) error {
+	if o.live {
+		return o.passGap(g)
+	}
+	o.held.queue = append(o.held.queue, heldFlow{atNS: g.FromNS, gap: &g})
+	return nil
+}
+
+// pass sends a flow or a gap that is final. With a limit, it keeps the flow for flush.
+func (o *flowSender) pass(final heldFlow) error {
+	if final.gap != nil {
+		return o.passGap(*final.gap)
+	}
+	r := &varvev1.ObserveResponse{Response: &varvev1.ObserveResponse_Flow{Flow: final.flow}}
 	switch {
 	case o.last == 0:
 		return o.send(r)
@@ -170,8 +211,8 @@ func (o *flowSender) flow(f *Flow) error {
 	return nil
 }
 
-// gap sends a gap of the record. With a limit, it keeps the gap for flush, or leaves it out.
-func (o *flowSender) gap(g Gap) error {
+// passGap sends a gap of the record. With a limit, it keeps the gap for flush, or leaves it out.
+func (o *flowSender) passGap(g Gap) error {
 	if o.last == 0 {
 		return o.send(gapResponse(g))
 	}
@@ -188,8 +229,17 @@ func gapResponse(g Gap) *varvev1.ObserveResponse {
 	return &varvev1.ObserveResponse{Response: &varvev1.ObserveResponse_Gap{Gap: GapProto(g)}}
 }
 
+// releaseAll ends the wait for later rows.
+func (o *flowSender) releaseAll() error {
+	o.live = true
+	return o.held.release(math.MaxInt64, o.pass)
+}
+
 // flush sends the kept flows, and the gaps between and after them. Earlier gaps matter only if the limit is not reached.
 func (o *flowSender) flush() error {
+	if err := o.releaseAll(); err != nil {
+		return err
+	}
 	var all []*varvev1.ObserveResponse
 	gaps, full := o.gaps, uint64(len(o.kept)) == o.last
 	for i := range o.kept {

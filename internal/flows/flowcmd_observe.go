@@ -46,6 +46,10 @@ how often and when. Equal flows within five seconds are one line. Without --sinc
 --last the newest 20 are shown. Gaps in the record are shown too, but JSON and YAML have
 only flows if their number is limited. "varve monitor" shows every event as it happens.
 
+A line ends with the bytes and packets that the client has sent and received in the first
+minute, if they are known. --transfers adds what connections carry later, in lines with
+"open" in the place of the count. A connection that stalls gets such a line in any case.
+
 With --all-nodes each line begins with its node, and the nodes that have left are read
 from the archive or the voters' copies. Standard error says what is covered.
 
@@ -59,11 +63,12 @@ end of the record.`,
   varve observe --all-nodes --since 5m --verdict DROPPED
   varve observe --from-pod default/web --port 5432 --last 100
   varve observe --to-pod default/api --http-method POST --http-status 5+
+  varve observe --all-nodes --to-service default/api --transfers
   varve observe --protocol dns --verdict DROPPED
   varve observe --follow --to-ip 192.0.2.0/24 -o jsonpb`,
 		Args: cmdline.NoArgs,
 		RunE: conn.WithClient(func(c *api.Client, cmd *cobra.Command, _ []string) error {
-			for _, pods := range [][]string{f.FromPods, f.ToPods, f.Pods} {
+			for _, pods := range [][]string{f.FromPods, f.ToPods, f.Pods, f.ToServices} {
 				for i, pod := range pods {
 					pods[i] = namespaced.Qualify(pod)
 				}
@@ -99,11 +104,14 @@ end of the record.`,
 	flags.Uint64Var(&req.Last, "last", 0, "only this many of the newest flows")
 	flags.BoolVarP(&req.Follow, "follow", "f", false, "after the recorded flows, show each new one")
 	report.AddAllNodes(cmd, &req.AllNodes, "flows")
+	flags.BoolVar(&req.WithTransfers, "transfers", false, "also show the bytes of connections that were opened earlier")
 	flags.StringSliceVar(&f.Verdicts, "verdict", nil, "only flows with this verdict: FORWARDED, DROPPED or AUDIT")
 	flags.StringSliceVar(&f.DropReasons, "drop-reason", nil, `reason of the drop, such as "policy denied"`)
 	flags.StringSliceVar(&f.FromPods, "from-pod", nil, "source pod or workload: [NAMESPACE/]NAME, or NAMESPACE/ for all pods in it")
 	flags.StringSliceVar(&f.ToPods, "to-pod", nil, "destination pod or workload: [NAMESPACE/]NAME, or NAMESPACE/ for all pods in it")
 	flags.StringSliceVar(&f.Pods, "pod", nil, "pod or workload at either end: [NAMESPACE/]NAME, or NAMESPACE/ for all pods in it")
+	flags.StringSliceVar(&f.ToServices, "to-service", nil,
+		"Service that the client has dialled, or else of which the destination is a backend: [NAMESPACE/]NAME")
 	flags.StringSliceVar(&f.FromIps, "from-ip", nil, "source address or CIDR")
 	flags.StringSliceVar(&f.ToIps, "to-ip", nil, "destination address or CIDR")
 	flags.StringSliceVar(&f.Ips, "ip", nil, "address or CIDR at either end")
@@ -189,16 +197,39 @@ func flowLine(out *output.Printer, f *varvev1.Flow) string {
 	} else {
 		line += protocol + " " + what
 	}
-	if len(f.Services) > 0 {
-		line += out.Colors.Dim.Sprint(" to a backend of service ") + strings.Join(f.Services, ", ")
-	}
+	line += dialledText(out, f)
 	if len(f.Rules) > 0 {
 		line += out.Colors.Dim.Sprint(" by ") + strings.Join(f.Rules, ", ")
 	}
 	if len(f.Varies) > 0 {
 		line += out.Colors.Dim.Sprintf(" (summary; varies: %s)", strings.Join(f.Varies, ", "))
 	}
-	return line + failuresText(out, f) + untrackedText(out, f.Untracked)
+	return line + volumeText(out, f.Volume) + failuresText(out, f) + untrackedText(out, f.Untracked)
+}
+
+// dialledText says what the client has asked for, or else which Services it may have asked for.
+func dialledText(out *output.Printer, f *varvev1.Flow) string {
+	switch {
+	case f.DialledService != "":
+		return out.Colors.Dim.Sprint(" to service ") + fmt.Sprintf("%s:%d", f.DialledService, f.DialledPort)
+	case len(f.DestinationNames) > 0 && f.Dns == nil:
+		return out.Colors.Dim.Sprint(" to name ") + human.Printable(strings.Join(f.DestinationNames, ", "))
+	case len(f.Services) > 0:
+		return out.Colors.Dim.Sprint(" to a backend of service ") + strings.Join(f.Services, ", ")
+	}
+	return ""
+}
+
+// volumeText is empty if the volume is not known.
+func volumeText(out *output.Printer, v *varvev1.Volume) string {
+	if v == nil {
+		return ""
+	}
+	amount := func(bytes, packets uint64) string {
+		return human.Bytes(bytes) + " in " + human.Plural(int(packets), "packet")
+	}
+	sent, received := amount(v.SentBytes, v.SentPackets), amount(v.ReceivedBytes, v.ReceivedPackets)
+	return out.Colors.Dim.Sprintf("; sent %s, received %s", sent, received)
 }
 
 // failuresText is the end of the line of allowed connections that have failed. A datagram may need no reply.
@@ -209,6 +240,9 @@ func failuresText(out *output.Printer, f *varvev1.Flow) string {
 	}
 	if f.Unanswered > 0 && f.Protocol != "UDP" {
 		parts = append(parts, fmt.Sprintf("%d unanswered", f.Unanswered))
+	}
+	if f.Stalled > 0 {
+		parts = append(parts, fmt.Sprintf("%d stalled", f.Stalled))
 	}
 	if len(parts) == 0 || f.Request != nil || f.Dns != nil {
 		return ""
@@ -236,6 +270,9 @@ func flowPartyText(out *output.Printer, p *varvev1.FlowParty, where string) stri
 
 // flowCount returns how often a flow was seen, and over which time.
 func flowCount(f *varvev1.Flow) string {
+	if f.Count == 0 {
+		return "open"
+	}
 	if d := time.Duration(f.LastUnixNs - f.FirstUnixNs); d >= time.Second {
 		return fmt.Sprintf("x%d/%s", f.Count, d.Round(time.Second))
 	}

@@ -57,8 +57,10 @@ func NewContextTracker(node string) *ContextTracker {
 	}
 }
 
-// Describe sets Context and DstNames of a flow that was seen at a View. src and dst are its endpoints, or nil.
+// Describe sets Context, Zones and DstNames of a flow that was seen at a View. src and dst are its endpoints, or nil.
 func (t *ContextTracker) Describe(f *Flow, view fsm.View, src, dst *fsm.Endpoint) {
+	f.Zones.Src = zoneOf(view, t.node, src, f.SrcIdentity, f.Src)
+	f.Zones.Dst = zoneOf(view, t.node, dst, f.DstIdentity, f.Dst)
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if view.Revision() < t.view.Revision() { // a late event

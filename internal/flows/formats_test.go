@@ -59,7 +59,7 @@ func listing(t *testing.T, dir string) string {
 		t.Fatal(err)
 	}
 	laterFields := strings.NewReplacer(
-		fmt.Sprintf(" DstNames:[] Context:0 Spread:%+v Replies:%+v Volume:%+v", Spread{}, Replies{}, Volume{}), "",
+		fmt.Sprintf(" DstNames:[] Context:0 Spread:%+v Replies:%+v Volume:%+v Zones:%+v", Spread{}, Replies{}, Volume{}, Zones{}), "",
 		fmt.Sprintf(" Dialled:%+v", Dialled{}), "", " Stopped:false", "", " Stopped:true", "")
 	return laterFields.Replace(b.String())
 }

@@ -19,8 +19,8 @@ func FlowProto(node string, f *Flow) *varvev1.Flow {
 		FirstUnixNs: f.FirstNS, LastUnixNs: f.LastNS, Count: f.Count, Verdict: f.Verdict.String(), Direction: convert.Direction(f.Direction),
 		Protocol: policy.ProtocolName(f.Protocol), Port: uint32(f.Port), Row: projections.IDText(f.Row), Rules: f.Rules,
 		FirstRevision: uint64(f.FirstRevision), LastRevision: uint64(f.LastRevision), Node: node,
-		Source:      &varvev1.FlowParty{Pod: f.SrcName, Identity: f.SrcIdentity},
-		Destination: &varvev1.FlowParty{Pod: f.DstName, Identity: f.DstIdentity},
+		Source:      &varvev1.FlowParty{Pod: f.SrcName, Identity: f.SrcIdentity, Zone: f.Zones.Src},
+		Destination: &varvev1.FlowParty{Pod: f.DstName, Identity: f.DstIdentity, Zone: f.Zones.Dst},
 	}
 	if f.Protocol == 0 {
 		out.Protocol = "no IP"
@@ -37,6 +37,8 @@ func FlowProto(node string, f *Flow) *varvev1.Flow {
 	out.Answered = f.Replies.Answered.Count
 	out.Refused = f.Replies.Refused.Count
 	out.Unanswered = f.Replies.Unanswered.Count
+	out.DialledService, out.DialledPort = f.Dialled.Service, uint32(f.Dialled.Port)
+	addTransfer(out, f)
 	if f.Spread.Varies&VariesNames == 0 {
 		for _, name := range f.DstNames {
 			out.DestinationNames = append(out.DestinationNames, strings.ToValidUTF8(strings.TrimSuffix(name, "."), "\uFFFD"))
@@ -50,6 +52,18 @@ func FlowProto(node string, f *Flow) *varvev1.Flow {
 		out.Request = RequestProto(&request, latencyNS)
 	}
 	return out
+}
+
+// addTransfer adds the volume and the stalls of a row.
+func addTransfer(out *varvev1.Flow, f *Flow) {
+	if !f.hasTransfer() {
+		return
+	}
+	sum := VolumeOf(out.Volume)
+	sum.Add(f.Volume)
+	out.Volume = sum.Proto()
+	out.Stalled += f.Replies.Stalled.Count
+	out.CountedElsewhere = f.CountedElsewhere()
 }
 
 // addSpread replaces the example of a summary's row with what is true of all its flows.
@@ -77,9 +91,9 @@ func addSpread(out *varvev1.Flow, f *Flow) {
 
 func severalParties(example *varvev1.FlowParty, addresses netip.Prefix) *varvev1.FlowParty {
 	if example.Pod != "" {
-		return &varvev1.FlowParty{Workload: workload.NameOf(example.Pod), Identity: example.Identity}
+		return &varvev1.FlowParty{Workload: workload.NameOf(example.Pod), Identity: example.Identity, Zone: example.Zone}
 	}
-	return &varvev1.FlowParty{Cidr: addresses.String(), Identity: example.Identity}
+	return &varvev1.FlowParty{Cidr: addresses.String(), Identity: example.Identity, Zone: example.Zone}
 }
 
 // RequestProto converts an HTTP request. latencyNS is the average.

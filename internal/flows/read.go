@@ -21,12 +21,17 @@ func (s *Store) Read(ctx context.Context, fromNS, toNS int64, flow func(*Flow) e
 // it calls flow for each event, with a Count of 1, until ctx ends or a function fails. If
 // the reader is too slow, a Gap says how many events it missed.
 func (s *Store) Follow(ctx context.Context, fromNS int64, flow func(*Flow) error, gap func(Gap) error, live func() error) error {
-	to := &follower{flows: make(chan Flow, followBuffer)}
+	return s.follow(ctx, newWindow(fromNS, 0, flow, gap), live)
+}
+
+// follow is [Store.Follow] for a window, whose end it sets.
+func (s *Store) follow(ctx context.Context, w *window, live func() error) error {
+	to := &follower{flows: make(chan Flow, followBuffer), withLate: w.withLate}
 	s.mu.Lock()
 	segments := s.snapshotLocked()
-	toNS := s.now().UnixNano()
+	w.toNS = s.now().UnixNano()
 	if segments.pending != nil {
-		toNS = segments.pending.toNS // the follower gets what comes later, so that is no gap
+		w.toNS = segments.pending.toNS // the follower gets what comes later, so that is no gap
 	}
 	s.followers[to] = struct{}{}
 	s.mu.Unlock()
@@ -36,10 +41,10 @@ func (s *Store) Follow(ctx context.Context, fromNS int64, flow func(*Flow) error
 		s.mu.Unlock()
 	}()
 	var err error
-	if len(segments.segments) > 0 && fromNS >= segments.segments[0].fromNS {
-		err = s.read(ctx, segments, fromNS, toNS, flow, gap)
+	if len(segments.segments) > 0 && w.fromNS >= segments.segments[0].fromNS {
+		err = w.finish(ctx, segments, piece{}, w.fromNS)
 	} else {
-		err = newWindow(fromNS, toNS, flow, gap).readAll(ctx, segments, false)
+		err = w.readAll(ctx, segments, false)
 	}
 	if err != nil {
 		return err
@@ -56,12 +61,12 @@ func (s *Store) Follow(ctx context.Context, fromNS int64, flow func(*Flow) error
 			missed := to.missed
 			to.missed = 0
 			s.mu.Unlock()
-			if missed > 0 && gap != nil {
-				if err := gap(Gap{FromNS: f.FirstNS, ToNS: f.FirstNS, Overflowed: missed}); err != nil {
+			if missed > 0 {
+				if err := w.gap(Gap{FromNS: f.FirstNS, ToNS: f.FirstNS, Overflowed: missed}); err != nil {
 					return err
 				}
 			}
-			if err := flow(&f); err != nil {
+			if err := w.flow(&f); err != nil {
 				return err
 			}
 		}
@@ -267,6 +272,9 @@ func (w *window) end() error {
 	return nil
 }
 
+// sortByAge puts a late row after the connections of the same time.
 func sortByAge(all []Flow) {
-	slices.SortFunc(all, func(x, y Flow) int { return cmp.Compare(x.FirstNS, y.FirstNS) })
+	slices.SortFunc(all, func(x, y Flow) int {
+		return cmp.Or(cmp.Compare(x.FirstNS, y.FirstNS), cmp.Compare(min(y.Count, 1), min(x.Count, 1)))
+	})
 }

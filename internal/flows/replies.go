@@ -56,43 +56,35 @@ func (f *Flow) isLate() bool {
 	return f.Count == 0 && (f.Replies != Replies{} || f.Volume != Volume{})
 }
 
-// isTransfer reports whether a late row has only volume or stalls.
-func (f *Flow) isTransfer() bool {
-	r := &f.Replies
-	return f.isLate() && r.Answered.Count+r.Refused.Count+r.Unanswered.Count == 0
-}
-
-// events returns how many events a record lacks without this row.
-func (f *Flow) events() uint64 {
-	if f.isLate() && f.Volume.Known() {
-		return 1
-	}
-	return f.Count
-}
-
 // AddReplies adds the Replies and the Volume of a flow that [Store.Observe] has counted before.
 func (s *Store) AddReplies(f *Flow, holder int) {
 	key := f.countKey()
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if have := s.counts[key]; have != nil {
-		have.Replies.Add(&f.Replies)
-		have.Volume.Add(f.Volume)
-		return
-	}
 	late := *f
 	late.Count = 0
 	if !late.isLate() {
 		return
 	}
-	if s.isFull(holder) {
-		s.overflowed += late.events()
-		return
-	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
 	late.FirstNS = max(f.LastNS, s.fromNS)
 	late.LastNS = late.FirstNS
-	s.counts[key] = &late
-	s.held[holder]++
+	s.totals.add(&late)
+	for to := range s.followers {
+		if to.withLate && late.hasTransfer() {
+			to.offer(&late)
+		}
+	}
+	have := s.counts[key]
+	switch {
+	case have != nil:
+		have.Replies.Add(&f.Replies)
+		have.Volume.Add(f.Volume)
+	case s.isFull(holder):
+		s.overflowed += late.events()
+	default:
+		s.counts[key] = new(late)
+		s.held[holder]++
+	}
 }
 
 // ReplyQuery selects what [Store.ReadReplies] reads.

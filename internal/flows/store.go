@@ -101,6 +101,7 @@ type Store struct {
 	trend      *trend // has its own lock
 	failed     error  // why the last block could not be written
 	observed   uint64
+	totals     totals
 	closed     bool
 	readOnly   bool // opened by OpenReadOnly
 }
@@ -110,13 +111,27 @@ type countKey struct {
 	Key
 	context uint32
 	names   string
+	zones   Zones
 }
 
-func (f *Flow) countKey() countKey { return countKey{f.Key, f.Context, strings.Join(f.DstNames, " ")} }
+func (f *Flow) countKey() countKey {
+	return countKey{f.Key, f.Context, strings.Join(f.DstNames, " "), f.Zones}
+}
 
 type follower struct {
 	flows  chan Flow
 	missed uint64 // guarded by Store.mu
+	// withLate says that it also gets the late rows that have volume or stalls.
+	withLate bool
+}
+
+// offer passes on a flow, or counts it as missed. The caller must hold Store.mu.
+func (to *follower) offer(f *Flow) {
+	select {
+	case to.flows <- *f:
+	default:
+		to.missed += f.events()
+	}
 }
 
 // Open opens or creates the store in a directory that nobody else writes to. If a crash
@@ -222,12 +237,9 @@ func (s *Store) Observe(f Flow, holder int) {
 	defer s.mu.Unlock()
 	s.observed += f.Count
 	for to := range s.followers {
-		select {
-		case to.flows <- f:
-		default:
-			to.missed += f.Count
-		}
+		to.offer(&f)
 	}
+	s.totals.add(&f)
 	s.sawDNS = s.sawDNS || f.Request.IsDNS()
 	key := f.countKey()
 	have, ok := s.counts[key]

@@ -74,22 +74,34 @@ func (s *Summary) add(b *block, changed PolicyChanged) {
 		}
 	}
 	for i := range b.flows {
-		f := &b.flows[i]
-		key := f.rowKey()
-		if at, ok := s.newest[key]; ok {
-			have := &into.flows[at]
-			if f.Context != 0 || f.FirstRevision <= have.FirstRevision || !changed(have.FirstRevision, f.FirstRevision) {
-				have.join(f)
-				continue
-			}
+		rest, transfer := b.flows[i].Split()
+		if rest != nil {
+			row := *rest
+			row.Zones = Zones{} // else a workload's connections would need a row for each zone
+			s.addRow(into, &row, changed)
 		}
-		s.newest[key] = len(into.flows)
-		into.flows = append(into.flows, *f)
-		s.flows++
-		s.added += f.size()
-		if into.summed && s.added > maxBlockBytes {
-			s.fitLast()
+		if transfer != nil {
+			s.addRow(into, transfer, changed)
 		}
+	}
+}
+
+// addRow adds a flow to the last block.
+func (s *Summary) addRow(into *block, f *Flow, changed PolicyChanged) {
+	key := f.rowKey()
+	if at, ok := s.newest[key]; ok {
+		have := &into.flows[at]
+		if f.Context != 0 || f.FirstRevision <= have.FirstRevision || !changed(have.FirstRevision, f.FirstRevision) {
+			have.join(f)
+			return
+		}
+	}
+	s.newest[key] = len(into.flows)
+	into.flows = append(into.flows, *f)
+	s.flows++
+	s.added += f.size()
+	if into.summed && s.added > maxBlockBytes {
+		s.fitLast()
 	}
 }
 

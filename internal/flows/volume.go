@@ -1,6 +1,9 @@
 package flows
 
-import "github.com/varve-net/varve/internal/flows/flowpb"
+import (
+	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/internal/flows/flowpb"
+)
 
 // Amount counts IP packets, and their bytes with the IP header.
 type Amount struct{ Packets, Bytes uint64 }
@@ -24,6 +27,22 @@ func (v *Volume) Add(other Volume) {
 func (a *Amount) add(other Amount) {
 	a.Packets += other.Packets
 	a.Bytes += other.Bytes
+}
+
+// Proto converts the volume to the API's message. It returns nil if the volume is not known.
+func (v Volume) Proto() *varvev1.Volume {
+	if !v.Known() {
+		return nil
+	}
+	return &varvev1.Volume{
+		SentBytes: v.Sent.Bytes, SentPackets: v.Sent.Packets,
+		ReceivedBytes: v.Received.Bytes, ReceivedPackets: v.Received.Packets,
+	}
+}
+
+// VolumeOf is the inverse of [Volume.Proto].
+func VolumeOf(v *varvev1.Volume) Volume {
+	return Volume{Amount{v.GetSentPackets(), v.GetSentBytes()}, Amount{v.GetReceivedPackets(), v.GetReceivedBytes()}}
 }
 
 func (v Volume) encode(into *flowpb.Flow) {

@@ -118,7 +118,7 @@ func TestRecordKeepsDialledVolumeAndStalls(t *testing.T) {
 	last := collect(t, func(flow func(*Flow) error) error {
 		return ReadSummariesWithLate(only, stalledNS, math.MaxInt64, flow, nil)
 	})
-	if got := totalsByDialled(last)[web.Dialled]; got != (rowTotal{Volume: sent(30)}) {
+	if got := totalsByDialled(last)[web.Dialled]; got != (rowTotal{Volume: sent(31)}) {
 		t.Errorf("the end of the summary has %+v, want the whole transfer without its connection", got)
 	}
 }

@@ -58,8 +58,8 @@ func Command(out *output.Printer) *cobra.Command {
 	}
 	manifests.Flags().StringVar(&namespace, "namespace", "monitoring", "namespace of the objects")
 	cmd := cmdline.Group("monitoring", "Install alert rules for Prometheus and dashboards for Grafana", `
-Install alert rules for Prometheus, and dashboards for Grafana: cluster, node, DNS, policy
-and flows. What each alert means, and what to do, is in docs/alerts.md. The agent serves its
+Install alert rules for Prometheus, and dashboards for Grafana: cluster, node, DNS, policy,
+flows and traffic. What each alert means, and what to do, is in docs/alerts.md. The agent serves its
 metrics with --prometheus-serve-addr, the DNS proxy its own with --dns-prometheus-serve-addr.`, "  varve monitoring install /etc/varve/monitoring")
 	cmd.AddCommand(install, manifests)
 	return cmd

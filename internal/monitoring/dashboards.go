@@ -32,7 +32,7 @@ func sparseQuantile(q float64, metric, where, legend string) Query {
 
 // Dashboards returns all dashboards.
 func Dashboards() []Dashboard {
-	return []Dashboard{cluster(), monitoringNode(), dns(), policies(), flows()}
+	return []Dashboard{cluster(), monitoringNode(), dns(), policies(), flows(), traffic()}
 }
 
 func cluster() Dashboard {

@@ -1,5 +1,5 @@
 // Package monitoring has alert rules for Prometheus, and dashboards for Grafana about the cluster, a node,
-// DNS, policy and flows.
+// DNS, policy, flows and traffic.
 package monitoring
 
 import (

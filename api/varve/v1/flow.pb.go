@@ -271,8 +271,11 @@ type ObserveRequest struct {
 	AllNodes bool `protobuf:"varint,6,opt,name=all_nodes,json=allNodes,proto3" json:"all_nodes,omitempty"`
 	// With last, only flows are sent. This adds the gaps that may hide one of the newest flows; at most last, the newest.
 	// It has no effect with all_nodes.
-	WithGaps      bool `protobuf:"varint,7,opt,name=with_gaps,json=withGaps,proto3" json:"with_gaps,omitempty"`
-	WithDoubts    bool `protobuf:"varint,8,opt,name=with_doubts,json=withDoubts,proto3" json:"with_doubts,omitempty"` // with all_nodes: also find out which gaps hide flows, and set Coverage.doubts
+	WithGaps   bool `protobuf:"varint,7,opt,name=with_gaps,json=withGaps,proto3" json:"with_gaps,omitempty"`
+	WithDoubts bool `protobuf:"varint,8,opt,name=with_doubts,json=withDoubts,proto3" json:"with_doubts,omitempty"` // with all_nodes: also find out which gaps hide flows, and set Coverage.doubts
+	// Also send flows with a count of 0, which have the volume of connections that were opened earlier. The volumes of
+	// all flows then add up to all that was recorded. A flow with stalls is sent in any case.
+	WithTransfers bool `protobuf:"varint,9,opt,name=with_transfers,json=withTransfers,proto3" json:"with_transfers,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -363,6 +366,13 @@ func (x *ObserveRequest) GetWithDoubts() bool {
 	return false
 }
 
+func (x *ObserveRequest) GetWithTransfers() bool {
+	if x != nil {
+		return x.WithTransfers
+	}
+	return false
+}
+
 // FlowFilter matches flows that match all fields that are set. A list matches if one of its values does.
 type FlowFilter struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
@@ -387,7 +397,9 @@ type FlowFilter struct {
 	// If it is set, also when it is empty, the flows have FlowParty.map_name.
 	Map *MapFilter `protobuf:"bytes,16,opt,name=map,proto3" json:"map,omitempty"`
 	// Only the flows that such a reader sees. For a caller with a limit, the agent sets it.
-	SeenBy        *ReaderLimit `protobuf:"bytes,17,opt,name=seen_by,json=seenBy,proto3,oneof" json:"seen_by,omitempty"`
+	SeenBy *ReaderLimit `protobuf:"bytes,17,opt,name=seen_by,json=seenBy,proto3,oneof" json:"seen_by,omitempty"`
+	// "namespace/name" of the Service that the client has dialled. A flow without dialled_service matches by its services.
+	ToServices    []string `protobuf:"bytes,18,rep,name=to_services,json=toServices,proto3" json:"to_services,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -537,6 +549,13 @@ func (x *FlowFilter) GetMap() *MapFilter {
 func (x *FlowFilter) GetSeenBy() *ReaderLimit {
 	if x != nil {
 		return x.SeenBy
+	}
+	return nil
+}
+
+func (x *FlowFilter) GetToServices() []string {
+	if x != nil {
+		return x.ToServices
 	}
 	return nil
 }
@@ -799,7 +818,7 @@ type Flow struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	FirstUnixNs   int64                  `protobuf:"varint,1,opt,name=first_unix_ns,json=firstUnixNs,proto3" json:"first_unix_ns,omitempty"`
 	LastUnixNs    int64                  `protobuf:"varint,2,opt,name=last_unix_ns,json=lastUnixNs,proto3" json:"last_unix_ns,omitempty"`
-	Count         uint64                 `protobuf:"varint,3,opt,name=count,proto3" json:"count,omitempty"` // opened flows or dropped packets in that time
+	Count         uint64                 `protobuf:"varint,3,opt,name=count,proto3" json:"count,omitempty"` // opened flows or dropped packets in that time; 0: it has only volume or stalls
 	Verdict       string                 `protobuf:"bytes,4,opt,name=verdict,proto3" json:"verdict,omitempty"`
 	DropReason    string                 `protobuf:"bytes,5,opt,name=drop_reason,json=dropReason,proto3" json:"drop_reason,omitempty"`
 	Direction     string                 `protobuf:"bytes,6,opt,name=direction,proto3" json:"direction,omitempty"` // direction of the policy or check that decided: egress, ingress
@@ -831,6 +850,14 @@ type Flow struct {
 	Refused          uint64   `protobuf:"varint,23,opt,name=refused,proto3" json:"refused,omitempty"`
 	Unanswered       uint64   `protobuf:"varint,24,opt,name=unanswered,proto3" json:"unanswered,omitempty"`
 	DestinationNames []string `protobuf:"bytes,25,rep,name=destination_names,json=destinationNames,proto3" json:"destination_names,omitempty"` // by which the client knew an outside address; empty if they vary
+	// The Service that the client has dialled, "namespace/name", and its own port. Empty: the client has dialled the
+	// destination itself, or this node does not know. The server's node never knows.
+	DialledService string `protobuf:"bytes,26,opt,name=dialled_service,json=dialledService,proto3" json:"dialled_service,omitempty"`
+	DialledPort    uint32 `protobuf:"varint,27,opt,name=dialled_port,json=dialledPort,proto3" json:"dialled_port,omitempty"`
+	// What the connections have carried, up to a minute after the first one. Not set: unknown.
+	Volume           *Volume `protobuf:"bytes,28,opt,name=volume,proto3" json:"volume,omitempty"`
+	Stalled          uint64  `protobuf:"varint,29,opt,name=stalled,proto3" json:"stalled,omitempty"`                                           // answered connections whose data then went unacknowledged
+	CountedElsewhere bool    `protobuf:"varint,30,opt,name=counted_elsewhere,json=countedElsewhere,proto3" json:"counted_elsewhere,omitempty"` // the other end has this volume too; leave it out of a sum
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
@@ -1040,6 +1067,110 @@ func (x *Flow) GetDestinationNames() []string {
 	return nil
 }
 
+func (x *Flow) GetDialledService() string {
+	if x != nil {
+		return x.DialledService
+	}
+	return ""
+}
+
+func (x *Flow) GetDialledPort() uint32 {
+	if x != nil {
+		return x.DialledPort
+	}
+	return 0
+}
+
+func (x *Flow) GetVolume() *Volume {
+	if x != nil {
+		return x.Volume
+	}
+	return nil
+}
+
+func (x *Flow) GetStalled() uint64 {
+	if x != nil {
+		return x.Stalled
+	}
+	return 0
+}
+
+func (x *Flow) GetCountedElsewhere() bool {
+	if x != nil {
+		return x.CountedElsewhere
+	}
+	return false
+}
+
+// Volume counts IP packets, and their bytes with the IP header. The client sends and receives them.
+type Volume struct {
+	state           protoimpl.MessageState `protogen:"open.v1"`
+	SentBytes       uint64                 `protobuf:"varint,1,opt,name=sent_bytes,json=sentBytes,proto3" json:"sent_bytes,omitempty"`
+	SentPackets     uint64                 `protobuf:"varint,2,opt,name=sent_packets,json=sentPackets,proto3" json:"sent_packets,omitempty"`
+	ReceivedBytes   uint64                 `protobuf:"varint,3,opt,name=received_bytes,json=receivedBytes,proto3" json:"received_bytes,omitempty"`
+	ReceivedPackets uint64                 `protobuf:"varint,4,opt,name=received_packets,json=receivedPackets,proto3" json:"received_packets,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
+}
+
+func (x *Volume) Reset() {
+	*x = Volume{}
+	mi := &file_api_varve_v1_flow_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Volume) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Volume) ProtoMessage() {}
+
+func (x *Volume) ProtoReflect() protoreflect.Message {
+	mi := &file_api_varve_v1_flow_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Volume.ProtoReflect.Descriptor instead.
+func (*Volume) Descriptor() ([]byte, []int) {
+	return file_api_varve_v1_flow_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *Volume) GetSentBytes() uint64 {
+	if x != nil {
+		return x.SentBytes
+	}
+	return 0
+}
+
+func (x *Volume) GetSentPackets() uint64 {
+	if x != nil {
+		return x.SentPackets
+	}
+	return 0
+}
+
+func (x *Volume) GetReceivedBytes() uint64 {
+	if x != nil {
+		return x.ReceivedBytes
+	}
+	return 0
+}
+
+func (x *Volume) GetReceivedPackets() uint64 {
+	if x != nil {
+		return x.ReceivedPackets
+	}
+	return 0
+}
+
 // FlowQuestion is a DNS question with its result. Show it as "dns A api.example.com: NXDOMAIN".
 type FlowQuestion struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1056,7 +1187,7 @@ type FlowQuestion struct {
 
 func (x *FlowQuestion) Reset() {
 	*x = FlowQuestion{}
-	mi := &file_api_varve_v1_flow_proto_msgTypes[9]
+	mi := &file_api_varve_v1_flow_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1068,7 +1199,7 @@ func (x *FlowQuestion) String() string {
 func (*FlowQuestion) ProtoMessage() {}
 
 func (x *FlowQuestion) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_flow_proto_msgTypes[9]
+	mi := &file_api_varve_v1_flow_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1081,7 +1212,7 @@ func (x *FlowQuestion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FlowQuestion.ProtoReflect.Descriptor instead.
 func (*FlowQuestion) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_flow_proto_rawDescGZIP(), []int{9}
+	return file_api_varve_v1_flow_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *FlowQuestion) GetName() string {
@@ -1135,13 +1266,14 @@ type FlowParty struct {
 	// If this end varies, address and pod are empty, and one of these is set.
 	Workload      string `protobuf:"bytes,5,opt,name=workload,proto3" json:"workload,omitempty"` // "namespace/name" of the pods' workload
 	Cidr          string `protobuf:"bytes,6,opt,name=cidr,proto3" json:"cidr,omitempty"`         // contains all addresses
+	Zone          string `protobuf:"bytes,7,opt,name=zone,proto3" json:"zone,omitempty"`         // of its node; empty: none, or not known
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *FlowParty) Reset() {
 	*x = FlowParty{}
-	mi := &file_api_varve_v1_flow_proto_msgTypes[10]
+	mi := &file_api_varve_v1_flow_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1153,7 +1285,7 @@ func (x *FlowParty) String() string {
 func (*FlowParty) ProtoMessage() {}
 
 func (x *FlowParty) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_flow_proto_msgTypes[10]
+	mi := &file_api_varve_v1_flow_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1166,7 +1298,7 @@ func (x *FlowParty) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FlowParty.ProtoReflect.Descriptor instead.
 func (*FlowParty) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_flow_proto_rawDescGZIP(), []int{10}
+	return file_api_varve_v1_flow_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *FlowParty) GetAddress() string {
@@ -1211,6 +1343,13 @@ func (x *FlowParty) GetCidr() string {
 	return ""
 }
 
+func (x *FlowParty) GetZone() string {
+	if x != nil {
+		return x.Zone
+	}
+	return ""
+}
+
 // FlowGap is a time for which the record is incomplete. If lost, overflowed and damaged are not set, no agent
 // was running.
 type FlowGap struct {
@@ -1229,7 +1368,7 @@ type FlowGap struct {
 
 func (x *FlowGap) Reset() {
 	*x = FlowGap{}
-	mi := &file_api_varve_v1_flow_proto_msgTypes[11]
+	mi := &file_api_varve_v1_flow_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1241,7 +1380,7 @@ func (x *FlowGap) String() string {
 func (*FlowGap) ProtoMessage() {}
 
 func (x *FlowGap) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_flow_proto_msgTypes[11]
+	mi := &file_api_varve_v1_flow_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1254,7 +1393,7 @@ func (x *FlowGap) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FlowGap.ProtoReflect.Descriptor instead.
 func (*FlowGap) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_flow_proto_rawDescGZIP(), []int{11}
+	return file_api_varve_v1_flow_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *FlowGap) GetFromUnixNs() int64 {
@@ -1330,7 +1469,7 @@ type Coverage struct {
 
 func (x *Coverage) Reset() {
 	*x = Coverage{}
-	mi := &file_api_varve_v1_flow_proto_msgTypes[12]
+	mi := &file_api_varve_v1_flow_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1342,7 +1481,7 @@ func (x *Coverage) String() string {
 func (*Coverage) ProtoMessage() {}
 
 func (x *Coverage) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_flow_proto_msgTypes[12]
+	mi := &file_api_varve_v1_flow_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1355,7 +1494,7 @@ func (x *Coverage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Coverage.ProtoReflect.Descriptor instead.
 func (*Coverage) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_flow_proto_rawDescGZIP(), []int{12}
+	return file_api_varve_v1_flow_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *Coverage) GetFromUnixNs() int64 {
@@ -1417,7 +1556,7 @@ type NodeCoverage struct {
 
 func (x *NodeCoverage) Reset() {
 	*x = NodeCoverage{}
-	mi := &file_api_varve_v1_flow_proto_msgTypes[13]
+	mi := &file_api_varve_v1_flow_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1429,7 +1568,7 @@ func (x *NodeCoverage) String() string {
 func (*NodeCoverage) ProtoMessage() {}
 
 func (x *NodeCoverage) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_flow_proto_msgTypes[13]
+	mi := &file_api_varve_v1_flow_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1442,7 +1581,7 @@ func (x *NodeCoverage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeCoverage.ProtoReflect.Descriptor instead.
 func (*NodeCoverage) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_flow_proto_rawDescGZIP(), []int{13}
+	return file_api_varve_v1_flow_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *NodeCoverage) GetNode() string {
@@ -1513,7 +1652,7 @@ type FlowProgress struct {
 
 func (x *FlowProgress) Reset() {
 	*x = FlowProgress{}
-	mi := &file_api_varve_v1_flow_proto_msgTypes[14]
+	mi := &file_api_varve_v1_flow_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1525,7 +1664,7 @@ func (x *FlowProgress) String() string {
 func (*FlowProgress) ProtoMessage() {}
 
 func (x *FlowProgress) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_flow_proto_msgTypes[14]
+	mi := &file_api_varve_v1_flow_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1538,7 +1677,7 @@ func (x *FlowProgress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FlowProgress.ProtoReflect.Descriptor instead.
 func (*FlowProgress) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_flow_proto_rawDescGZIP(), []int{14}
+	return file_api_varve_v1_flow_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *FlowProgress) GetNodesDone() uint32 {
@@ -1585,7 +1724,7 @@ const file_api_varve_v1_flow_proto_rawDesc = "" +
 	"have_bytes\x18\x04 \x03(\v2+.varve.v1.ExportFlowsRequest.HaveBytesEntryR\thaveBytes\x1a<\n" +
 	"\x0eHaveBytesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\"\xf1\x01\n" +
+	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\"\x98\x02\n" +
 	"\x0eObserveRequest\x12\x14\n" +
 	"\x05since\x18\x01 \x01(\tR\x05since\x12\x14\n" +
 	"\x05until\x18\x02 \x01(\tR\x05until\x12\x12\n" +
@@ -1595,7 +1734,8 @@ const file_api_varve_v1_flow_proto_rawDesc = "" +
 	"\tall_nodes\x18\x06 \x01(\bR\ballNodes\x12\x1b\n" +
 	"\twith_gaps\x18\a \x01(\bR\bwithGaps\x12\x1f\n" +
 	"\vwith_doubts\x18\b \x01(\bR\n" +
-	"withDoubts\"\x9d\x04\n" +
+	"withDoubts\x12%\n" +
+	"\x0ewith_transfers\x18\t \x01(\bR\rwithTransfers\"\xbe\x04\n" +
 	"\n" +
 	"FlowFilter\x12\x1a\n" +
 	"\bverdicts\x18\x01 \x03(\tR\bverdicts\x12\x1b\n" +
@@ -1619,7 +1759,9 @@ const file_api_varve_v1_flow_proto_rawDesc = "" +
 	"\vdns_queries\x18\x0f \x03(\tR\n" +
 	"dnsQueries\x12%\n" +
 	"\x03map\x18\x10 \x01(\v2\x13.varve.v1.MapFilterR\x03map\x123\n" +
-	"\aseen_by\x18\x11 \x01(\v2\x15.varve.v1.ReaderLimitH\x00R\x06seenBy\x88\x01\x01B\n" +
+	"\aseen_by\x18\x11 \x01(\v2\x15.varve.v1.ReaderLimitH\x00R\x06seenBy\x88\x01\x01\x12\x1f\n" +
+	"\vto_services\x18\x12 \x03(\tR\n" +
+	"toServicesB\n" +
 	"\n" +
 	"\b_seen_by\"\xe0\x01\n" +
 	"\vReaderLimit\x12\x1e\n" +
@@ -1644,7 +1786,7 @@ const file_api_varve_v1_flow_proto_rawDesc = "" +
 	"\x03gap\x18\x02 \x01(\v2\x11.varve.v1.FlowGapH\x00R\x03gap\x120\n" +
 	"\bcoverage\x18\x03 \x01(\v2\x12.varve.v1.CoverageH\x00R\bcoverageB\n" +
 	"\n" +
-	"\bresponse\"\xa4\x06\n" +
+	"\bresponse\"\xe1\a\n" +
 	"\x04Flow\x12\"\n" +
 	"\rfirst_unix_ns\x18\x01 \x01(\x03R\vfirstUnixNs\x12 \n" +
 	"\flast_unix_ns\x18\x02 \x01(\x03R\n" +
@@ -1675,7 +1817,18 @@ const file_api_varve_v1_flow_proto_rawDesc = "" +
 	"\n" +
 	"unanswered\x18\x18 \x01(\x04R\n" +
 	"unanswered\x12+\n" +
-	"\x11destination_names\x18\x19 \x03(\tR\x10destinationNames\"\x99\x01\n" +
+	"\x11destination_names\x18\x19 \x03(\tR\x10destinationNames\x12'\n" +
+	"\x0fdialled_service\x18\x1a \x01(\tR\x0edialledService\x12!\n" +
+	"\fdialled_port\x18\x1b \x01(\rR\vdialledPort\x12(\n" +
+	"\x06volume\x18\x1c \x01(\v2\x10.varve.v1.VolumeR\x06volume\x12\x18\n" +
+	"\astalled\x18\x1d \x01(\x04R\astalled\x12+\n" +
+	"\x11counted_elsewhere\x18\x1e \x01(\bR\x10countedElsewhere\"\x9c\x01\n" +
+	"\x06Volume\x12\x1d\n" +
+	"\n" +
+	"sent_bytes\x18\x01 \x01(\x04R\tsentBytes\x12!\n" +
+	"\fsent_packets\x18\x02 \x01(\x04R\vsentPackets\x12%\n" +
+	"\x0ereceived_bytes\x18\x03 \x01(\x04R\rreceivedBytes\x12)\n" +
+	"\x10received_packets\x18\x04 \x01(\x04R\x0freceivedPackets\"\x99\x01\n" +
 	"\fFlowQuestion\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04type\x18\x02 \x01(\tR\x04type\x12\x14\n" +
@@ -1683,14 +1836,15 @@ const file_api_varve_v1_flow_proto_rawDesc = "" +
 	"\x04rule\x18\x04 \x01(\tR\x04rule\x12\x18\n" +
 	"\aproblem\x18\x05 \x01(\tR\aproblem\x12\x1d\n" +
 	"\n" +
-	"latency_ns\x18\x06 \x01(\x03R\tlatencyNs\"\x9e\x01\n" +
+	"latency_ns\x18\x06 \x01(\x03R\tlatencyNs\"\xb2\x01\n" +
 	"\tFlowParty\x12\x18\n" +
 	"\aaddress\x18\x01 \x01(\tR\aaddress\x12\x10\n" +
 	"\x03pod\x18\x02 \x01(\tR\x03pod\x12\x1a\n" +
 	"\bidentity\x18\x03 \x01(\rR\bidentity\x12\x19\n" +
 	"\bmap_name\x18\x04 \x01(\tR\amapName\x12\x1a\n" +
 	"\bworkload\x18\x05 \x01(\tR\bworkload\x12\x12\n" +
-	"\x04cidr\x18\x06 \x01(\tR\x04cidr\"\xd9\x01\n" +
+	"\x04cidr\x18\x06 \x01(\tR\x04cidr\x12\x12\n" +
+	"\x04zone\x18\a \x01(\tR\x04zone\"\xd9\x01\n" +
 	"\aFlowGap\x12 \n" +
 	"\ffrom_unix_ns\x18\x01 \x01(\x03R\n" +
 	"fromUnixNs\x12\x1c\n" +
@@ -1749,7 +1903,7 @@ func file_api_varve_v1_flow_proto_rawDescGZIP() []byte {
 	return file_api_varve_v1_flow_proto_rawDescData
 }
 
-var file_api_varve_v1_flow_proto_msgTypes = make([]protoimpl.MessageInfo, 17)
+var file_api_varve_v1_flow_proto_msgTypes = make([]protoimpl.MessageInfo, 18)
 var file_api_varve_v1_flow_proto_goTypes = []any{
 	(*ReadAllRequestsResponse)(nil),  // 0: varve.v1.ReadAllRequestsResponse
 	(*ReadAllQuestionsResponse)(nil), // 1: varve.v1.ReadAllQuestionsResponse
@@ -1760,54 +1914,56 @@ var file_api_varve_v1_flow_proto_goTypes = []any{
 	(*MapFilter)(nil),                // 6: varve.v1.MapFilter
 	(*ObserveResponse)(nil),          // 7: varve.v1.ObserveResponse
 	(*Flow)(nil),                     // 8: varve.v1.Flow
-	(*FlowQuestion)(nil),             // 9: varve.v1.FlowQuestion
-	(*FlowParty)(nil),                // 10: varve.v1.FlowParty
-	(*FlowGap)(nil),                  // 11: varve.v1.FlowGap
-	(*Coverage)(nil),                 // 12: varve.v1.Coverage
-	(*NodeCoverage)(nil),             // 13: varve.v1.NodeCoverage
-	(*FlowProgress)(nil),             // 14: varve.v1.FlowProgress
-	nil,                              // 15: varve.v1.ExportFlowsRequest.HaveBytesEntry
-	nil,                              // 16: varve.v1.ReaderLimit.SinceUnixNsEntry
-	(*HTTPRequest)(nil),              // 17: varve.v1.HTTPRequest
-	(*Question)(nil),                 // 18: varve.v1.Question
-	(*findingpb.Finding)(nil),        // 19: varve.finding.v1.Finding
-	(*ReadRequestsRequest)(nil),      // 20: varve.v1.ReadRequestsRequest
-	(*ReadQuestionsRequest)(nil),     // 21: varve.v1.ReadQuestionsRequest
-	(*ExportChunk)(nil),              // 22: varve.v1.ExportChunk
+	(*Volume)(nil),                   // 9: varve.v1.Volume
+	(*FlowQuestion)(nil),             // 10: varve.v1.FlowQuestion
+	(*FlowParty)(nil),                // 11: varve.v1.FlowParty
+	(*FlowGap)(nil),                  // 12: varve.v1.FlowGap
+	(*Coverage)(nil),                 // 13: varve.v1.Coverage
+	(*NodeCoverage)(nil),             // 14: varve.v1.NodeCoverage
+	(*FlowProgress)(nil),             // 15: varve.v1.FlowProgress
+	nil,                              // 16: varve.v1.ExportFlowsRequest.HaveBytesEntry
+	nil,                              // 17: varve.v1.ReaderLimit.SinceUnixNsEntry
+	(*HTTPRequest)(nil),              // 18: varve.v1.HTTPRequest
+	(*Question)(nil),                 // 19: varve.v1.Question
+	(*findingpb.Finding)(nil),        // 20: varve.finding.v1.Finding
+	(*ReadRequestsRequest)(nil),      // 21: varve.v1.ReadRequestsRequest
+	(*ReadQuestionsRequest)(nil),     // 22: varve.v1.ReadQuestionsRequest
+	(*ExportChunk)(nil),              // 23: varve.v1.ExportChunk
 }
 var file_api_varve_v1_flow_proto_depIdxs = []int32{
-	17, // 0: varve.v1.ReadAllRequestsResponse.request:type_name -> varve.v1.HTTPRequest
-	12, // 1: varve.v1.ReadAllRequestsResponse.coverage:type_name -> varve.v1.Coverage
-	18, // 2: varve.v1.ReadAllQuestionsResponse.question:type_name -> varve.v1.Question
-	12, // 3: varve.v1.ReadAllQuestionsResponse.coverage:type_name -> varve.v1.Coverage
-	15, // 4: varve.v1.ExportFlowsRequest.have_bytes:type_name -> varve.v1.ExportFlowsRequest.HaveBytesEntry
+	18, // 0: varve.v1.ReadAllRequestsResponse.request:type_name -> varve.v1.HTTPRequest
+	13, // 1: varve.v1.ReadAllRequestsResponse.coverage:type_name -> varve.v1.Coverage
+	19, // 2: varve.v1.ReadAllQuestionsResponse.question:type_name -> varve.v1.Question
+	13, // 3: varve.v1.ReadAllQuestionsResponse.coverage:type_name -> varve.v1.Coverage
+	16, // 4: varve.v1.ExportFlowsRequest.have_bytes:type_name -> varve.v1.ExportFlowsRequest.HaveBytesEntry
 	4,  // 5: varve.v1.ObserveRequest.filter:type_name -> varve.v1.FlowFilter
 	6,  // 6: varve.v1.FlowFilter.map:type_name -> varve.v1.MapFilter
 	5,  // 7: varve.v1.FlowFilter.seen_by:type_name -> varve.v1.ReaderLimit
-	16, // 8: varve.v1.ReaderLimit.since_unix_ns:type_name -> varve.v1.ReaderLimit.SinceUnixNsEntry
+	17, // 8: varve.v1.ReaderLimit.since_unix_ns:type_name -> varve.v1.ReaderLimit.SinceUnixNsEntry
 	8,  // 9: varve.v1.ObserveResponse.flow:type_name -> varve.v1.Flow
-	11, // 10: varve.v1.ObserveResponse.gap:type_name -> varve.v1.FlowGap
-	12, // 11: varve.v1.ObserveResponse.coverage:type_name -> varve.v1.Coverage
-	10, // 12: varve.v1.Flow.source:type_name -> varve.v1.FlowParty
-	10, // 13: varve.v1.Flow.destination:type_name -> varve.v1.FlowParty
-	17, // 14: varve.v1.Flow.request:type_name -> varve.v1.HTTPRequest
-	9,  // 15: varve.v1.Flow.dns:type_name -> varve.v1.FlowQuestion
-	13, // 16: varve.v1.Coverage.nodes:type_name -> varve.v1.NodeCoverage
-	19, // 17: varve.v1.Coverage.doubts:type_name -> varve.finding.v1.Finding
-	11, // 18: varve.v1.NodeCoverage.gaps:type_name -> varve.v1.FlowGap
-	3,  // 19: varve.v1.FlowService.Observe:input_type -> varve.v1.ObserveRequest
-	2,  // 20: varve.v1.FlowService.Export:input_type -> varve.v1.ExportFlowsRequest
-	20, // 21: varve.v1.FlowService.ReadAllRequests:input_type -> varve.v1.ReadRequestsRequest
-	21, // 22: varve.v1.FlowService.ReadAllQuestions:input_type -> varve.v1.ReadQuestionsRequest
-	7,  // 23: varve.v1.FlowService.Observe:output_type -> varve.v1.ObserveResponse
-	22, // 24: varve.v1.FlowService.Export:output_type -> varve.v1.ExportChunk
-	0,  // 25: varve.v1.FlowService.ReadAllRequests:output_type -> varve.v1.ReadAllRequestsResponse
-	1,  // 26: varve.v1.FlowService.ReadAllQuestions:output_type -> varve.v1.ReadAllQuestionsResponse
-	23, // [23:27] is the sub-list for method output_type
-	19, // [19:23] is the sub-list for method input_type
-	19, // [19:19] is the sub-list for extension type_name
-	19, // [19:19] is the sub-list for extension extendee
-	0,  // [0:19] is the sub-list for field type_name
+	12, // 10: varve.v1.ObserveResponse.gap:type_name -> varve.v1.FlowGap
+	13, // 11: varve.v1.ObserveResponse.coverage:type_name -> varve.v1.Coverage
+	11, // 12: varve.v1.Flow.source:type_name -> varve.v1.FlowParty
+	11, // 13: varve.v1.Flow.destination:type_name -> varve.v1.FlowParty
+	18, // 14: varve.v1.Flow.request:type_name -> varve.v1.HTTPRequest
+	10, // 15: varve.v1.Flow.dns:type_name -> varve.v1.FlowQuestion
+	9,  // 16: varve.v1.Flow.volume:type_name -> varve.v1.Volume
+	14, // 17: varve.v1.Coverage.nodes:type_name -> varve.v1.NodeCoverage
+	20, // 18: varve.v1.Coverage.doubts:type_name -> varve.finding.v1.Finding
+	12, // 19: varve.v1.NodeCoverage.gaps:type_name -> varve.v1.FlowGap
+	3,  // 20: varve.v1.FlowService.Observe:input_type -> varve.v1.ObserveRequest
+	2,  // 21: varve.v1.FlowService.Export:input_type -> varve.v1.ExportFlowsRequest
+	21, // 22: varve.v1.FlowService.ReadAllRequests:input_type -> varve.v1.ReadRequestsRequest
+	22, // 23: varve.v1.FlowService.ReadAllQuestions:input_type -> varve.v1.ReadQuestionsRequest
+	7,  // 24: varve.v1.FlowService.Observe:output_type -> varve.v1.ObserveResponse
+	23, // 25: varve.v1.FlowService.Export:output_type -> varve.v1.ExportChunk
+	0,  // 26: varve.v1.FlowService.ReadAllRequests:output_type -> varve.v1.ReadAllRequestsResponse
+	1,  // 27: varve.v1.FlowService.ReadAllQuestions:output_type -> varve.v1.ReadAllQuestionsResponse
+	24, // [24:28] is the sub-list for method output_type
+	20, // [20:24] is the sub-list for method input_type
+	20, // [20:20] is the sub-list for extension type_name
+	20, // [20:20] is the sub-list for extension extendee
+	0,  // [0:20] is the sub-list for field type_name
 }
 
 func init() { file_api_varve_v1_flow_proto_init() }
@@ -1838,7 +1994,7 @@ func file_api_varve_v1_flow_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_api_varve_v1_flow_proto_rawDesc), len(file_api_varve_v1_flow_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   17,
+			NumMessages:   18,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -1095,8 +1095,13 @@ type TrafficLine struct {
 	Refusal *TrafficRefusal `protobuf:"bytes,11,opt,name=refusal,proto3" json:"refusal,omitempty"`
 	// Allowed connections that the server has refused or not answered. Both fields are set only if the last connection
 	// to one of the line's servers has failed so.
-	Failed        uint64 `protobuf:"varint,12,opt,name=failed,proto3" json:"failed,omitempty"`
-	FailedUnixNs  int64  `protobuf:"varint,13,opt,name=failed_unix_ns,json=failedUnixNs,proto3" json:"failed_unix_ns,omitempty"` // the last one
+	Failed        uint64         `protobuf:"varint,12,opt,name=failed,proto3" json:"failed,omitempty"`
+	FailedUnixNs  int64          `protobuf:"varint,13,opt,name=failed_unix_ns,json=failedUnixNs,proto3" json:"failed_unix_ns,omitempty"`    // the last one
+	Volume        *Volume        `protobuf:"bytes,14,opt,name=volume,proto3" json:"volume,omitempty"`                                       // also of connections that were opened before the period; not set: unknown
+	Stalled       uint64         `protobuf:"varint,15,opt,name=stalled,proto3" json:"stalled,omitempty"`                                    // answered connections whose data then went unacknowledged, at each node that has seen that
+	StalledUnixNs int64          `protobuf:"varint,16,opt,name=stalled_unix_ns,json=stalledUnixNs,proto3" json:"stalled_unix_ns,omitempty"` // the last one
+	Dialled       []*LineService `protobuf:"bytes,17,rep,name=dialled,proto3" json:"dialled,omitempty"`                                     // sorted
+	Zones         []*ZoneVolume  `protobuf:"bytes,18,rep,name=zones,proto3" json:"zones,omitempty"`                                         // the part of volume whose ends both have a zone; sorted
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1222,6 +1227,155 @@ func (x *TrafficLine) GetFailedUnixNs() int64 {
 	return 0
 }
 
+func (x *TrafficLine) GetVolume() *Volume {
+	if x != nil {
+		return x.Volume
+	}
+	return nil
+}
+
+func (x *TrafficLine) GetStalled() uint64 {
+	if x != nil {
+		return x.Stalled
+	}
+	return 0
+}
+
+func (x *TrafficLine) GetStalledUnixNs() int64 {
+	if x != nil {
+		return x.StalledUnixNs
+	}
+	return 0
+}
+
+func (x *TrafficLine) GetDialled() []*LineService {
+	if x != nil {
+		return x.Dialled
+	}
+	return nil
+}
+
+func (x *TrafficLine) GetZones() []*ZoneVolume {
+	if x != nil {
+		return x.Zones
+	}
+	return nil
+}
+
+// LineService is a Service through which a line's clients have reached its servers.
+type LineService struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"` // "shop/web"
+	Port          string                 `protobuf:"bytes,2,opt,name=port,proto3" json:"port,omitempty"` // the Service's own port, "80/tcp"
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LineService) Reset() {
+	*x = LineService{}
+	mi := &file_api_varve_v1_traffic_proto_msgTypes[14]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LineService) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LineService) ProtoMessage() {}
+
+func (x *LineService) ProtoReflect() protoreflect.Message {
+	mi := &file_api_varve_v1_traffic_proto_msgTypes[14]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LineService.ProtoReflect.Descriptor instead.
+func (*LineService) Descriptor() ([]byte, []int) {
+	return file_api_varve_v1_traffic_proto_rawDescGZIP(), []int{14}
+}
+
+func (x *LineService) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *LineService) GetPort() string {
+	if x != nil {
+		return x.Port
+	}
+	return ""
+}
+
+// ZoneVolume is what the clients in one zone have exchanged with the servers in the same or another zone.
+type ZoneVolume struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	ClientZone    string                 `protobuf:"bytes,1,opt,name=client_zone,json=clientZone,proto3" json:"client_zone,omitempty"`
+	ServerZone    string                 `protobuf:"bytes,2,opt,name=server_zone,json=serverZone,proto3" json:"server_zone,omitempty"`
+	Volume        *Volume                `protobuf:"bytes,3,opt,name=volume,proto3" json:"volume,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ZoneVolume) Reset() {
+	*x = ZoneVolume{}
+	mi := &file_api_varve_v1_traffic_proto_msgTypes[15]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ZoneVolume) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ZoneVolume) ProtoMessage() {}
+
+func (x *ZoneVolume) ProtoReflect() protoreflect.Message {
+	mi := &file_api_varve_v1_traffic_proto_msgTypes[15]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ZoneVolume.ProtoReflect.Descriptor instead.
+func (*ZoneVolume) Descriptor() ([]byte, []int) {
+	return file_api_varve_v1_traffic_proto_rawDescGZIP(), []int{15}
+}
+
+func (x *ZoneVolume) GetClientZone() string {
+	if x != nil {
+		return x.ClientZone
+	}
+	return ""
+}
+
+func (x *ZoneVolume) GetServerZone() string {
+	if x != nil {
+		return x.ServerZone
+	}
+	return ""
+}
+
+func (x *ZoneVolume) GetVolume() *Volume {
+	if x != nil {
+		return x.Volume
+	}
+	return nil
+}
+
 type ExplainTrafficRequest struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	From     string                 `protobuf:"bytes,1,opt,name=from,proto3" json:"from,omitempty"` // as the map names them
@@ -1238,7 +1392,7 @@ type ExplainTrafficRequest struct {
 
 func (x *ExplainTrafficRequest) Reset() {
 	*x = ExplainTrafficRequest{}
-	mi := &file_api_varve_v1_traffic_proto_msgTypes[14]
+	mi := &file_api_varve_v1_traffic_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1250,7 +1404,7 @@ func (x *ExplainTrafficRequest) String() string {
 func (*ExplainTrafficRequest) ProtoMessage() {}
 
 func (x *ExplainTrafficRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_traffic_proto_msgTypes[14]
+	mi := &file_api_varve_v1_traffic_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1263,7 +1417,7 @@ func (x *ExplainTrafficRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainTrafficRequest.ProtoReflect.Descriptor instead.
 func (*ExplainTrafficRequest) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_traffic_proto_rawDescGZIP(), []int{14}
+	return file_api_varve_v1_traffic_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *ExplainTrafficRequest) GetFrom() string {
@@ -1355,7 +1509,7 @@ type ExplainTrafficResponse struct {
 
 func (x *ExplainTrafficResponse) Reset() {
 	*x = ExplainTrafficResponse{}
-	mi := &file_api_varve_v1_traffic_proto_msgTypes[15]
+	mi := &file_api_varve_v1_traffic_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1367,7 +1521,7 @@ func (x *ExplainTrafficResponse) String() string {
 func (*ExplainTrafficResponse) ProtoMessage() {}
 
 func (x *ExplainTrafficResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_traffic_proto_msgTypes[15]
+	mi := &file_api_varve_v1_traffic_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1380,7 +1534,7 @@ func (x *ExplainTrafficResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainTrafficResponse.ProtoReflect.Descriptor instead.
 func (*ExplainTrafficResponse) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_traffic_proto_rawDescGZIP(), []int{15}
+	return file_api_varve_v1_traffic_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *ExplainTrafficResponse) GetFrom() string {
@@ -1509,7 +1663,7 @@ type PolicySource struct {
 
 func (x *PolicySource) Reset() {
 	*x = PolicySource{}
-	mi := &file_api_varve_v1_traffic_proto_msgTypes[16]
+	mi := &file_api_varve_v1_traffic_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1521,7 +1675,7 @@ func (x *PolicySource) String() string {
 func (*PolicySource) ProtoMessage() {}
 
 func (x *PolicySource) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_traffic_proto_msgTypes[16]
+	mi := &file_api_varve_v1_traffic_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1534,7 +1688,7 @@ func (x *PolicySource) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PolicySource.ProtoReflect.Descriptor instead.
 func (*PolicySource) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_traffic_proto_rawDescGZIP(), []int{16}
+	return file_api_varve_v1_traffic_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *PolicySource) GetRef() *eventpb.PolicyRef {
@@ -1585,7 +1739,7 @@ type PolicyMark struct {
 
 func (x *PolicyMark) Reset() {
 	*x = PolicyMark{}
-	mi := &file_api_varve_v1_traffic_proto_msgTypes[17]
+	mi := &file_api_varve_v1_traffic_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1597,7 +1751,7 @@ func (x *PolicyMark) String() string {
 func (*PolicyMark) ProtoMessage() {}
 
 func (x *PolicyMark) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_traffic_proto_msgTypes[17]
+	mi := &file_api_varve_v1_traffic_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1610,7 +1764,7 @@ func (x *PolicyMark) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PolicyMark.ProtoReflect.Descriptor instead.
 func (*PolicyMark) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_traffic_proto_rawDescGZIP(), []int{17}
+	return file_api_varve_v1_traffic_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *PolicyMark) GetFirst() uint32 {
@@ -1740,7 +1894,7 @@ const file_api_varve_v1_traffic_proto_rawDesc = "" +
 	"\x04NAME\x10\x02\x12\v\n" +
 	"\aOUTSIDE\x10\x03\x12\b\n" +
 	"\x04NODE\x10\x04\x12\v\n" +
-	"\aSERVICE\x10\x05\"\xa0\x03\n" +
+	"\aSERVICE\x10\x05\"\xe9\x04\n" +
 	"\vTrafficLine\x12\x12\n" +
 	"\x04from\x18\x01 \x01(\rR\x04from\x12\x0e\n" +
 	"\x02to\x18\x02 \x01(\rR\x02to\x12\x12\n" +
@@ -1756,7 +1910,22 @@ const file_api_varve_v1_traffic_proto_rawDesc = "" +
 	" \x01(\x03R\x11workedUntilUnixNs\x122\n" +
 	"\arefusal\x18\v \x01(\v2\x18.varve.v1.TrafficRefusalR\arefusal\x12\x16\n" +
 	"\x06failed\x18\f \x01(\x04R\x06failed\x12$\n" +
-	"\x0efailed_unix_ns\x18\r \x01(\x03R\ffailedUnixNs\"\xb9\x01\n" +
+	"\x0efailed_unix_ns\x18\r \x01(\x03R\ffailedUnixNs\x12(\n" +
+	"\x06volume\x18\x0e \x01(\v2\x10.varve.v1.VolumeR\x06volume\x12\x18\n" +
+	"\astalled\x18\x0f \x01(\x04R\astalled\x12&\n" +
+	"\x0fstalled_unix_ns\x18\x10 \x01(\x03R\rstalledUnixNs\x12/\n" +
+	"\adialled\x18\x11 \x03(\v2\x15.varve.v1.LineServiceR\adialled\x12*\n" +
+	"\x05zones\x18\x12 \x03(\v2\x14.varve.v1.ZoneVolumeR\x05zones\"5\n" +
+	"\vLineService\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
+	"\x04port\x18\x02 \x01(\tR\x04port\"x\n" +
+	"\n" +
+	"ZoneVolume\x12\x1f\n" +
+	"\vclient_zone\x18\x01 \x01(\tR\n" +
+	"clientZone\x12\x1f\n" +
+	"\vserver_zone\x18\x02 \x01(\tR\n" +
+	"serverZone\x12(\n" +
+	"\x06volume\x18\x03 \x01(\v2\x10.varve.v1.VolumeR\x06volume\"\xb9\x01\n" +
 	"\x15ExplainTrafficRequest\x12\x12\n" +
 	"\x04from\x18\x01 \x01(\tR\x04from\x12\x0e\n" +
 	"\x02to\x18\x02 \x01(\tR\x02to\x12\x12\n" +
@@ -1816,7 +1985,7 @@ func file_api_varve_v1_traffic_proto_rawDescGZIP() []byte {
 }
 
 var file_api_varve_v1_traffic_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_api_varve_v1_traffic_proto_msgTypes = make([]protoimpl.MessageInfo, 18)
+var file_api_varve_v1_traffic_proto_msgTypes = make([]protoimpl.MessageInfo, 20)
 var file_api_varve_v1_traffic_proto_goTypes = []any{
 	(TrafficRefusal_Kind)(0),       // 0: varve.v1.TrafficRefusal.Kind
 	(TrafficParty_Kind)(0),         // 1: varve.v1.TrafficParty.Kind
@@ -1834,63 +2003,70 @@ var file_api_varve_v1_traffic_proto_goTypes = []any{
 	(*EmptyService)(nil),           // 13: varve.v1.EmptyService
 	(*TrafficParty)(nil),           // 14: varve.v1.TrafficParty
 	(*TrafficLine)(nil),            // 15: varve.v1.TrafficLine
-	(*ExplainTrafficRequest)(nil),  // 16: varve.v1.ExplainTrafficRequest
-	(*ExplainTrafficResponse)(nil), // 17: varve.v1.ExplainTrafficResponse
-	(*PolicySource)(nil),           // 18: varve.v1.PolicySource
-	(*PolicyMark)(nil),             // 19: varve.v1.PolicyMark
-	(*Moment)(nil),                 // 20: varve.v1.Moment
-	(*ReaderLimit)(nil),            // 21: varve.v1.ReaderLimit
-	(*AuditEvent)(nil),             // 22: varve.v1.AuditEvent
-	(*RequestQuestion)(nil),        // 23: varve.v1.RequestQuestion
-	(*WhyResponse)(nil),            // 24: varve.v1.WhyResponse
-	(*Flow)(nil),                   // 25: varve.v1.Flow
-	(*AuditFlip)(nil),              // 26: varve.v1.AuditFlip
-	(*findingpb.Finding)(nil),      // 27: varve.finding.v1.Finding
-	(*eventpb.PolicyRef)(nil),      // 28: varve.event.v1.PolicyRef
+	(*LineService)(nil),            // 16: varve.v1.LineService
+	(*ZoneVolume)(nil),             // 17: varve.v1.ZoneVolume
+	(*ExplainTrafficRequest)(nil),  // 18: varve.v1.ExplainTrafficRequest
+	(*ExplainTrafficResponse)(nil), // 19: varve.v1.ExplainTrafficResponse
+	(*PolicySource)(nil),           // 20: varve.v1.PolicySource
+	(*PolicyMark)(nil),             // 21: varve.v1.PolicyMark
+	(*Moment)(nil),                 // 22: varve.v1.Moment
+	(*ReaderLimit)(nil),            // 23: varve.v1.ReaderLimit
+	(*AuditEvent)(nil),             // 24: varve.v1.AuditEvent
+	(*RequestQuestion)(nil),        // 25: varve.v1.RequestQuestion
+	(*Volume)(nil),                 // 26: varve.v1.Volume
+	(*WhyResponse)(nil),            // 27: varve.v1.WhyResponse
+	(*Flow)(nil),                   // 28: varve.v1.Flow
+	(*AuditFlip)(nil),              // 29: varve.v1.AuditFlip
+	(*findingpb.Finding)(nil),      // 30: varve.finding.v1.Finding
+	(*eventpb.PolicyRef)(nil),      // 31: varve.event.v1.PolicyRef
 }
 var file_api_varve_v1_traffic_proto_depIdxs = []int32{
-	20, // 0: varve.v1.GetWorkloadResponse.at:type_name -> varve.v1.Moment
+	22, // 0: varve.v1.GetWorkloadResponse.at:type_name -> varve.v1.Moment
 	4,  // 1: varve.v1.GetWorkloadResponse.groups:type_name -> varve.v1.WorkloadPods
-	18, // 2: varve.v1.GetWorkloadResponse.policies:type_name -> varve.v1.PolicySource
-	21, // 3: varve.v1.TimelineRequest.seen_by:type_name -> varve.v1.ReaderLimit
+	20, // 2: varve.v1.GetWorkloadResponse.policies:type_name -> varve.v1.PolicySource
+	23, // 3: varve.v1.TimelineRequest.seen_by:type_name -> varve.v1.ReaderLimit
 	7,  // 4: varve.v1.TimelineResponse.parts:type_name -> varve.v1.TrafficPart
-	22, // 5: varve.v1.TimelineResponse.changes:type_name -> varve.v1.AuditEvent
+	24, // 5: varve.v1.TimelineResponse.changes:type_name -> varve.v1.AuditEvent
 	8,  // 6: varve.v1.TimelineResponse.breaks:type_name -> varve.v1.TrafficBreak
 	10, // 7: varve.v1.TimelineResponse.silent:type_name -> varve.v1.SilentNode
 	9,  // 8: varve.v1.TrafficBreak.refusal:type_name -> varve.v1.TrafficRefusal
 	0,  // 9: varve.v1.TrafficRefusal.kind:type_name -> varve.v1.TrafficRefusal.Kind
-	23, // 10: varve.v1.TrafficRefusal.question:type_name -> varve.v1.RequestQuestion
-	20, // 11: varve.v1.TrafficMapResponse.at:type_name -> varve.v1.Moment
+	25, // 10: varve.v1.TrafficRefusal.question:type_name -> varve.v1.RequestQuestion
+	22, // 11: varve.v1.TrafficMapResponse.at:type_name -> varve.v1.Moment
 	14, // 12: varve.v1.TrafficMapResponse.parties:type_name -> varve.v1.TrafficParty
 	15, // 13: varve.v1.TrafficMapResponse.lines:type_name -> varve.v1.TrafficLine
 	10, // 14: varve.v1.TrafficMapResponse.silent:type_name -> varve.v1.SilentNode
 	13, // 15: varve.v1.TrafficMapResponse.empty_services:type_name -> varve.v1.EmptyService
 	1,  // 16: varve.v1.TrafficParty.kind:type_name -> varve.v1.TrafficParty.Kind
 	9,  // 17: varve.v1.TrafficLine.refusal:type_name -> varve.v1.TrafficRefusal
-	24, // 18: varve.v1.ExplainTrafficResponse.why:type_name -> varve.v1.WhyResponse
-	18, // 19: varve.v1.ExplainTrafficResponse.policies:type_name -> varve.v1.PolicySource
-	18, // 20: varve.v1.ExplainTrafficResponse.before:type_name -> varve.v1.PolicySource
-	25, // 21: varve.v1.ExplainTrafficResponse.requests:type_name -> varve.v1.Flow
-	9,  // 22: varve.v1.ExplainTrafficResponse.refusal:type_name -> varve.v1.TrafficRefusal
-	25, // 23: varve.v1.ExplainTrafficResponse.questions:type_name -> varve.v1.Flow
-	26, // 24: varve.v1.ExplainTrafficResponse.ended:type_name -> varve.v1.AuditFlip
-	26, // 25: varve.v1.ExplainTrafficResponse.earlier:type_name -> varve.v1.AuditFlip
-	27, // 26: varve.v1.ExplainTrafficResponse.findings:type_name -> varve.finding.v1.Finding
-	28, // 27: varve.v1.PolicySource.ref:type_name -> varve.event.v1.PolicyRef
-	19, // 28: varve.v1.PolicySource.marks:type_name -> varve.v1.PolicyMark
-	5,  // 29: varve.v1.TrafficService.Timeline:input_type -> varve.v1.TimelineRequest
-	11, // 30: varve.v1.TrafficService.Map:input_type -> varve.v1.TrafficMapRequest
-	16, // 31: varve.v1.TrafficService.Explain:input_type -> varve.v1.ExplainTrafficRequest
-	2,  // 32: varve.v1.WorkloadService.Get:input_type -> varve.v1.GetWorkloadRequest
-	6,  // 33: varve.v1.TrafficService.Timeline:output_type -> varve.v1.TimelineResponse
-	12, // 34: varve.v1.TrafficService.Map:output_type -> varve.v1.TrafficMapResponse
-	17, // 35: varve.v1.TrafficService.Explain:output_type -> varve.v1.ExplainTrafficResponse
-	3,  // 36: varve.v1.WorkloadService.Get:output_type -> varve.v1.GetWorkloadResponse
-	33, // [33:37] is the sub-list for method output_type
-	29, // [29:33] is the sub-list for method input_type
-	29, // [29:29] is the sub-list for extension type_name
-	29, // [29:29] is the sub-list for extension extendee
-	0,  // [0:29] is the sub-list for field type_name
+	26, // 18: varve.v1.TrafficLine.volume:type_name -> varve.v1.Volume
+	16, // 19: varve.v1.TrafficLine.dialled:type_name -> varve.v1.LineService
+	17, // 20: varve.v1.TrafficLine.zones:type_name -> varve.v1.ZoneVolume
+	26, // 21: varve.v1.ZoneVolume.volume:type_name -> varve.v1.Volume
+	27, // 22: varve.v1.ExplainTrafficResponse.why:type_name -> varve.v1.WhyResponse
+	20, // 23: varve.v1.ExplainTrafficResponse.policies:type_name -> varve.v1.PolicySource
+	20, // 24: varve.v1.ExplainTrafficResponse.before:type_name -> varve.v1.PolicySource
+	28, // 25: varve.v1.ExplainTrafficResponse.requests:type_name -> varve.v1.Flow
+	9,  // 26: varve.v1.ExplainTrafficResponse.refusal:type_name -> varve.v1.TrafficRefusal
+	28, // 27: varve.v1.ExplainTrafficResponse.questions:type_name -> varve.v1.Flow
+	29, // 28: varve.v1.ExplainTrafficResponse.ended:type_name -> varve.v1.AuditFlip
+	29, // 29: varve.v1.ExplainTrafficResponse.earlier:type_name -> varve.v1.AuditFlip
+	30, // 30: varve.v1.ExplainTrafficResponse.findings:type_name -> varve.finding.v1.Finding
+	31, // 31: varve.v1.PolicySource.ref:type_name -> varve.event.v1.PolicyRef
+	21, // 32: varve.v1.PolicySource.marks:type_name -> varve.v1.PolicyMark
+	5,  // 33: varve.v1.TrafficService.Timeline:input_type -> varve.v1.TimelineRequest
+	11, // 34: varve.v1.TrafficService.Map:input_type -> varve.v1.TrafficMapRequest
+	18, // 35: varve.v1.TrafficService.Explain:input_type -> varve.v1.ExplainTrafficRequest
+	2,  // 36: varve.v1.WorkloadService.Get:input_type -> varve.v1.GetWorkloadRequest
+	6,  // 37: varve.v1.TrafficService.Timeline:output_type -> varve.v1.TimelineResponse
+	12, // 38: varve.v1.TrafficService.Map:output_type -> varve.v1.TrafficMapResponse
+	19, // 39: varve.v1.TrafficService.Explain:output_type -> varve.v1.ExplainTrafficResponse
+	3,  // 40: varve.v1.WorkloadService.Get:output_type -> varve.v1.GetWorkloadResponse
+	37, // [37:41] is the sub-list for method output_type
+	33, // [33:37] is the sub-list for method input_type
+	33, // [33:33] is the sub-list for extension type_name
+	33, // [33:33] is the sub-list for extension extendee
+	0,  // [0:33] is the sub-list for field type_name
 }
 
 func init() { file_api_varve_v1_traffic_proto_init() }
@@ -1910,7 +2086,7 @@ func file_api_varve_v1_traffic_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_api_varve_v1_traffic_proto_rawDesc), len(file_api_varve_v1_traffic_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   18,
+			NumMessages:   20,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

@@ -313,6 +313,9 @@ type Flow struct {
 	SentBytes       uint64 `protobuf:"varint,37,opt,name=sent_bytes,json=sentBytes,proto3" json:"sent_bytes,omitempty"`
 	ReceivedPackets uint64 `protobuf:"varint,38,opt,name=received_packets,json=receivedPackets,proto3" json:"received_packets,omitempty"`
 	ReceivedBytes   uint64 `protobuf:"varint,39,opt,name=received_bytes,json=receivedBytes,proto3" json:"received_bytes,omitempty"`
+	// The fields of flows.Zones; indexes of strings.
+	SourceZone      uint32 `protobuf:"varint,40,opt,name=source_zone,json=sourceZone,proto3" json:"source_zone,omitempty"`
+	DestinationZone uint32 `protobuf:"varint,41,opt,name=destination_zone,json=destinationZone,proto3" json:"destination_zone,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -620,6 +623,20 @@ func (x *Flow) GetReceivedBytes() uint64 {
 	return 0
 }
 
+func (x *Flow) GetSourceZone() uint32 {
+	if x != nil {
+		return x.SourceZone
+	}
+	return 0
+}
+
+func (x *Flow) GetDestinationZone() uint32 {
+	if x != nil {
+		return x.DestinationZone
+	}
+	return 0
+}
+
 // Tally counts the connections of a flow that had one result.
 type Tally struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -840,8 +857,7 @@ const file_internal_flows_flowpb_flow_proto_rawDesc = "" +
 	"\x05Piece\x12\x18\n" +
 	"\asegment\x18\x01 \x01(\x03R\asegment\x12\x12\n" +
 	"\x04from\x18\x02 \x01(\x03R\x04from\x12\x0e\n" +
-	"\x02to\x18\x03 \x01(\x03R\x02to\"\xb7\n" +
-	"\n" +
+	"\x02to\x18\x03 \x01(\x03R\x02to\"\x83\v\n" +
 	"\x04Flow\x12\x16\n" +
 	"\x06source\x18\x01 \x01(\rR\x06source\x12 \n" +
 	"\vdestination\x18\x02 \x01(\rR\vdestination\x12\x1f\n" +
@@ -888,7 +904,10 @@ const file_internal_flows_flowpb_flow_proto_rawDesc = "" +
 	"\n" +
 	"sent_bytes\x18% \x01(\x04R\tsentBytes\x12)\n" +
 	"\x10received_packets\x18& \x01(\x04R\x0freceivedPackets\x12%\n" +
-	"\x0ereceived_bytes\x18' \x01(\x04R\rreceivedBytes\"i\n" +
+	"\x0ereceived_bytes\x18' \x01(\x04R\rreceivedBytes\x12\x1f\n" +
+	"\vsource_zone\x18( \x01(\rR\n" +
+	"sourceZone\x12)\n" +
+	"\x10destination_zone\x18) \x01(\rR\x0fdestinationZone\"i\n" +
 	"\x05Tally\x12\x14\n" +
 	"\x05count\x18\x01 \x01(\x04R\x05count\x12\x1d\n" +
 	"\n" +

@@ -6,6 +6,7 @@ import (
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/internal/flows"
+	"github.com/varve-net/varve/internal/kit/api/access"
 	"github.com/varve-net/varve/internal/kit/api/convert"
 	"github.com/varve-net/varve/internal/kit/coverage"
 	"github.com/varve-net/varve/internal/kit/tenant"
@@ -17,6 +18,11 @@ import (
 func narrowObserve(l *tenant.Limit, req *varvev1.ObserveRequest) error {
 	req.Filter = cmp.Or(req.Filter, new(varvev1.FlowFilter))
 	req.Filter.SeenBy = convert.Limit(l)
+	for _, service := range req.Filter.ToServices {
+		if !present(l).owns(service) {
+			return access.Denied("filter.to_services: you see only %s, and %q is not there", l, service)
+		}
+	}
 	return nil
 }
 
@@ -60,6 +66,8 @@ func flow(l *tenant.Limit, f *varvev1.Flow) *varvev1.Flow {
 		Answered:      f.Answered,
 		Refused:       f.Refused,
 		Unanswered:    f.Unanswered,
+		Volume:        f.Volume,
+		Stalled:       f.Stalled,
 		Source:        s.flowParty(f.Source),
 		Destination:   s.flowParty(f.Destination),
 		Rules:         s.rules(f.Rules, f.Verdict != flows.Forwarded.String()),
@@ -67,6 +75,10 @@ func flow(l *tenant.Limit, f *varvev1.Flow) *varvev1.Flow {
 	}
 	if s.owns(cmp.Or(f.Source.GetPod(), f.Source.GetWorkload())) {
 		out.DestinationNames = f.DestinationNames
+	}
+	out.CountedElsewhere = f.CountedElsewhere
+	if s.owns(f.DialledService) {
+		out.DialledService, out.DialledPort = f.DialledService, f.DialledPort
 	}
 	ownRules := len(f.Rules) > 0 && !s.hasForeignRule(f.Rules)
 	if r := f.Request; r != nil {
@@ -98,7 +110,12 @@ func (s sight) flowParty(p *varvev1.FlowParty) *varvev1.FlowParty {
 	if name := podOf(p); name != "" && !s.owns(name) {
 		return &varvev1.FlowParty{Workload: cmp.Or(p.Workload, workload.NameOf(p.Pod)), MapName: p.MapName}
 	}
+	zone := ""
+	if podOf(p) != "" { // a team does not see nodes
+		zone = p.Zone
+	}
 	return &varvev1.FlowParty{
+		Zone:     zone,
 		Address:  p.GetAddress(),
 		Cidr:     p.GetCidr(),
 		Pod:      p.GetPod(),

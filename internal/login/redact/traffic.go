@@ -86,6 +86,9 @@ func mapReply(l *tenant.Limit, _ *varvev1.TrafficMapRequest, m *varvev1.TrafficM
 		outsideToOwnService := from.Kind == varvev1.TrafficParty_OUTSIDE && to.Kind == varvev1.TrafficParty_SERVICE && s.owns(bareName(to.Name))
 		if s.ownsBox(from) || s.ownsBox(to) || outsideToOwnService {
 			kept := s.line(line, from.Name)
+			if s.ownsBox(from) && s.ownsBox(to) {
+				kept.Zones = line.Zones
+			}
 			kept.From, kept.To = add(line.From), add(line.To)
 			out.Lines = append(out.Lines, kept)
 		}
@@ -119,6 +122,10 @@ func (s sight) line(line *varvev1.TrafficLine, client string) *varvev1.TrafficLi
 		Audited:            line.Audited,
 		Failed:             line.Failed,
 		FailedUnixNs:       line.FailedUnixNs,
+		Volume:             line.Volume,
+		Stalled:            line.Stalled,
+		StalledUnixNs:      line.StalledUnixNs,
+		Dialled:            slices.DeleteFunc(slices.Clone(line.Dialled), func(d *varvev1.LineService) bool { return !s.owns(d.Name) }),
 		Reason:             line.Reason,
 		RefusedBy:          line.RefusedBy,
 		RefusedSinceUnixNs: line.RefusedSinceUnixNs,
