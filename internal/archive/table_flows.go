@@ -120,7 +120,7 @@ func (c *flowConverter) convert(ctx context.Context, from FlowStore, o flowObjec
 	}
 	mixed := flows.Gap{FromNS: c.FromNS, Damaged: "a voter without --archive-parquet has merged some of these flows with earlier ones"}
 	only := func(yield func(*flows.Summary, error) bool) { yield(summary, nil) }
-	err = flows.ReadSummaries(only, 0, math.MaxInt64, func(f *flows.Flow) error {
+	err = flows.ReadSummariesWithLate(only, 0, math.MaxInt64, func(f *flows.Flow) error {
 		switch {
 		case o.FromNS < c.FromNS && f.FirstNS <= c.FromNS:
 			mixed.ToNS = max(mixed.ToNS, f.LastNS)

@@ -32,6 +32,16 @@ type Flow struct {
 	Answered      int64    `parquet:"answered"`
 	Refused       int64    `parquet:"refused"`
 	Unanswered    int64    `parquet:"unanswered"`
+	FlowPath
+	FlowTransfer
+}
+
+// FlowPath has more columns that must be equal for two rows to become one.
+type FlowPath struct {
+	Service     string `parquet:"dialled_service,optional,dict"`
+	ServicePort int32  `parquet:"dialled_port,optional"`
+	SrcZone     string `parquet:"src_zone,optional,dict"`
+	DstZone     string `parquet:"dst_zone,optional,dict"`
 }
 
 // FlowGroup has columns that must be equal for two rows to become one.
@@ -85,6 +95,8 @@ func flowRow(node string, f *flows.Flow) Flow {
 			DstWorkload:  dst.workload,
 			DstCIDR:      dst.cidr,
 		},
+		FlowPath:      FlowPath{f.Dialled.Service, int32(f.Dialled.Port), f.Zones.Src, f.Zones.Dst},
+		FlowTransfer:  transferOf(f),
 		SrcPod:        src.pod,
 		SrcIP:         src.ip,
 		DstPod:        dst.pod,

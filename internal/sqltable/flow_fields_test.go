@@ -34,6 +34,7 @@ func TestEachFieldOfAFlowIsInTheAPIAndInParquet(t *testing.T) {
 		Src: netip.MustParseAddr("10.0.0.1"), Dst: netip.MustParseAddr("10.0.0.2"), SrcName: "shop/web", Protocol: 6, Port: 80,
 		Verdict: flows.Dropped, Reason: 1, Direction: abi.Egress,
 	}}
+	packets.Volume.Sent.Packets = 1
 	request, query := packets, packets
 	request.Request = flows.Request{Protocol: "http/2", Method: "GET", Path: "/"}
 	query.Request = flows.Request{Protocol: flows.ProtocolDNS, Host: "a.example", QueryType: 1}

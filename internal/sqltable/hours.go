@@ -22,12 +22,35 @@ type Hours struct {
 
 type hourKey struct {
 	FlowGroup
+	FlowPath
+	isTransfer   bool
 	rules, names string
 	icmpType     int32 // -1: none
 }
 
 // Add adds a flow. Flows should come in the order of time.
+// Volume and stalls get rows of their own, so that they do not change the times and the pods of the others.
 func (h *Hours) Add(f *flows.Flow) error {
+	rest, transfer := f.Split()
+	if rest != nil {
+		connections := *rest
+		connections.Zones = flows.Zones{} // as in a summary
+		if err := h.add(&connections, false); err != nil {
+			return err
+		}
+	}
+	if transfer == nil {
+		return nil
+	}
+	counted := *transfer
+	counted.Volume, counted.Replies.Stalled = transfer.Summand()
+	if !counted.Volume.Known() && counted.Replies.Stalled.Count == 0 {
+		return nil
+	}
+	return h.add(&counted, true)
+}
+
+func (h *Hours) add(f *flows.Flow, isTransfer bool) error {
 	row := flowRow(h.Node, f)
 	// Small hours are emitted together, since each message of the API is a whole file.
 	isNewHour := len(h.rows) > 0 && row.Hour > h.rows[len(h.rows)-1].Hour
@@ -36,7 +59,7 @@ func (h *Hours) Add(f *flows.Flow) error {
 			return err
 		}
 	}
-	key := hourKey{row.FlowGroup, strings.Join(row.Rules, "\n"), strings.Join(row.DstNames, "\n"), -1}
+	key := hourKey{row.FlowGroup, row.FlowPath, isTransfer, strings.Join(row.Rules, "\n"), strings.Join(row.DstNames, "\n"), -1}
 	if row.ICMPType != nil {
 		key.icmpType = *row.ICMPType
 	}
@@ -77,6 +100,7 @@ func (row *Flow) merge(other *Flow) {
 	row.Answered += other.Answered
 	row.Refused += other.Refused
 	row.Unanswered += other.Unanswered
+	row.add(&other.FlowTransfer)
 }
 
 func ifEqual(a, b string) string {

@@ -115,6 +115,21 @@ func request(f *flows.Flow) {
 	f.Request = flows.Request{Protocol: "http/1.1", Method: "GET", Path: "/daily"}
 }
 
+// carries gives connections from the zone a to the zone b a volume. The answers are ten times as large.
+func carries(bytes uint64) func(*flows.Flow) {
+	return func(f *flows.Flow) {
+		f.Volume = flows.Volume{Sent: flows.Amount{Packets: 1, Bytes: bytes}, Received: flows.Amount{Packets: 2, Bytes: 10 * bytes}}
+		f.Replies.AtServer = f.Direction == abi.Ingress
+		if f.DstName != "" {
+			f.Zones = flows.Zones{Src: "a", Dst: "b"}
+		}
+	}
+}
+
+func byService(f *flows.Flow) { f.Dialled = flows.Dialled{Service: "shop/db", Port: 5432} }
+
+func stalls(f *flows.Flow) { f.Replies.Stalled = flows.Tally{Count: 1, LastNS: f.LastNS} }
+
 // recorded has the clients on n1, and the database on n2, which lacks ten minutes.
 var recorded = []struct {
 	node     string
@@ -129,7 +144,12 @@ var recorded = []struct {
 		seen(31, 3, 2, "report", "203.0.113.8"),
 		seen(31, 3, 9, "report", "203.0.113.8", request),
 	}},
-	{"n1", 60, 120, []flows.Flow{seen(70, 4, 8, "web-0", "db-0"), seen(82, 5, 1, "report", "db-0")}},
+	{"n1", 60, 120, []flows.Flow{
+		seen(70, 4, 8, "web-0", "db-0", byService, carries(100)),
+		seen(75, 4, 0, "web-0", "db-0", byService, carries(2000)),
+		seen(76, 4, 0, "web-0", "203.0.113.7", byName, carries(30)),
+		seen(82, 5, 1, "report", "db-0"),
+	}},
 	{"n2", 0, 50, []flows.Flow{
 		seen(10, 3, 5, "web-0", "db-0", admitted),
 		seen(11, 3, 7, "web-1", "db-0", admitted),
@@ -138,7 +158,8 @@ var recorded = []struct {
 	}},
 	{"n2", 60, 120, []flows.Flow{
 		seen(61, 4, 6, "198.51.100.1", "db-0", refused),
-		seen(70, 4, 8, "web-0", "db-0", admitted),
+		seen(70, 4, 8, "web-0", "db-0", admitted, carries(100)),
+		seen(75, 4, 0, "web-0", "db-0", admitted, carries(2000), stalls),
 		seen(82, 5, 3, "report", "db-0", refused),
 	}},
 }
@@ -188,7 +209,7 @@ func TestExportFromFiles(t *testing.T) {
 	varve(t, 0, "", "log", "export", "--log", state, "-f", file)
 	export(t, 4, "Wrote 6 events and 0 rows", file, dir)
 	export(t, 1, "give --force", state, dir)
-	export(t, 0, "Wrote 6 events and 7 rows", state, dir, "--force")
+	export(t, 0, "Wrote 6 events and 9 rows", state, dir, "--force")
 	export(t, 0, "Wrote 2 events and 2 rows", archived, dir, "--force", "--from=5")
 	export(t, 0, "Wrote 1 event and 2 rows", archived, dir, "--force", "--kind=credential-issued",
 		"--until", begin.Add(15*time.Minute).Format(time.RFC3339))

@@ -46,6 +46,8 @@ func wantAnswers(t *testing.T, ask func(query string) []string) {
 		{"prod|5|test|policy/np/shop/db|shop/report|shop/db|5432|3"},
 		{"prod|shop|report|203.0.113.8/32|5432|2", "prod|shop|web|pay.example.com|443|4"},
 		{"prod|np/shop/db ingress[0]|21|" + at(70)},
+		{"prod|shop/web|shop/db|shop/db|2100|21000|1", "prod|shop/web|pay.example.com|NULL|30|300|0"},
+		{"prod|b|a|21000", "prod|a|b|2100"},
 		{
 			"prod|n1|complete|" + at(0) + "|" + at(120) + "|120",
 			"prod|n2|complete|" + at(0) + "|" + at(120) + "|110",
