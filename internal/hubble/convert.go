@@ -182,9 +182,7 @@ func (t *converter) flow(f *flows.Flow, event *flow.CiliumEventType) *flow.Flow 
 			out.TraceObservationPoint = flow.TraceObservationPoint_TO_STACK
 		}
 	}
-	if of := t.view.ServicesAt(f.Dst, f.Port, f.Protocol); len(of) > 0 {
-		out.DestinationService = &flow.Service{Name: of[0].Name, Namespace: of[0].Namespace}
-	}
+	out.DestinationService = t.service(f)
 	out.Summary = summary(f)
 	count := uint32(min(f.Count, math.MaxUint32))
 	out.Aggregate = &flow.Aggregate{IngressFlowCount: count}
@@ -193,6 +191,17 @@ func (t *converter) flow(f *flows.Flow, event *flow.CiliumEventType) *flow.Flow 
 	}
 	t.policies(f, out)
 	return out
+}
+
+// service returns the Service that the client has dialled, or else one of which the destination is a backend; or nil.
+func (t *converter) service(f *flows.Flow) *flow.Service {
+	if namespace, name, ok := strings.Cut(f.Dialled.Service, "/"); ok {
+		return &flow.Service{Name: name, Namespace: namespace}
+	}
+	if of := t.view.ServicesAt(f.Dst, f.Port, f.Protocol); len(of) > 0 {
+		return &flow.Service{Name: of[0].Name, Namespace: of[0].Namespace}
+	}
+	return nil
 }
 
 func (t *converter) end(pod string, identity uint32) *flow.Endpoint {

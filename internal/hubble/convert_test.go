@@ -33,3 +33,24 @@ func TestLaterPacketsAreNoSYN(t *testing.T) {
 		}
 	}
 }
+
+func TestDestinationServiceIsTheDialledOne(t *testing.T) {
+	t.Parallel()
+	c, err := newConverter(t.Context(), &Service{Config: Config{View: fsm.New("default").View}}, 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	f := &flows.Flow{Key: flows.Key{Dialled: flows.Dialled{Service: "shop/web", Port: 80}}}
+	if got := c.flow(f, eventTypes(f)[0]).DestinationService; got.GetNamespace() != "shop" || got.GetName() != "web" {
+		t.Errorf("destination_service: %v", got)
+	}
+	for service, want := range map[string]bool{"shop/web": true, "shop/": true, "web": false, "shop/db": false} {
+		only, err := newFilters([]*flow.FlowFilter{{DestinationService: []string{service}}}, nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if only.match(c, f) != want || only.match(c, new(flows.Flow)) {
+			t.Errorf("the filter %s: want %t, and false without a Service", service, want)
+		}
+	}
+}

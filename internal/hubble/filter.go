@@ -85,7 +85,7 @@ type endFilter struct {
 func newMatcher(f *flow.FlowFilter) (m matcher, err error) {
 	for field, n := range map[string]int{
 		"uuid": len(f.Uuid), "source_ip_xlated": len(f.SourceIpXlated), "source_port": len(f.SourcePort), "source_service": len(f.SourceService),
-		"destination_service": len(f.DestinationService), "interface": len(f.Interface), "http_header": len(f.HttpHeader), "node_labels": len(f.NodeLabels),
+		"interface": len(f.Interface), "http_header": len(f.HttpHeader), "node_labels": len(f.NodeLabels),
 		"trace_id": len(f.TraceId), "ip_trace_id": len(f.IpTraceId), "experimental": len(f.GetExperimental().GetCelExpression()),
 	} {
 		if n > 0 {
@@ -136,6 +136,10 @@ func newMatcher(f *flow.FlowFilter) (m matcher, err error) {
 		return nil, fmt.Errorf("dns_%w", err)
 	}
 	add(questions != nil, func(_ *converter, x *flows.Flow) bool { return questions.Match(&x.Request) })
+	add(len(f.DestinationService) > 0, func(t *converter, x *flows.Flow) bool {
+		to := t.service(x)
+		return to != nil && slices.ContainsFunc(f.DestinationService, func(want string) bool { return matchesPod(want, to.Namespace+"/"+to.Name) })
+	})
 	add(len(f.Verdict) > 0, func(_ *converter, x *flows.Flow) bool { return slices.Contains(f.Verdict, verdicts[x.Verdict]) })
 	add(len(f.TrafficDirection) > 0, func(_ *converter, x *flows.Flow) bool { return slices.Contains(f.TrafficDirection, direction(x)) })
 	add(len(f.DropReasonDesc) > 0, func(_ *converter, x *flows.Flow) bool {

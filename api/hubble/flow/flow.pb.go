@@ -486,6 +486,7 @@ type Flow struct {
 	TraceObservationPoint TraceObservationPoint  `protobuf:"varint,24,opt,name=trace_observation_point,json=traceObservationPoint,proto3,enum=flow.TraceObservationPoint" json:"trace_observation_point,omitempty"`
 	DropReasonDesc        DropReason             `protobuf:"varint,25,opt,name=drop_reason_desc,json=dropReasonDesc,proto3,enum=flow.DropReason" json:"drop_reason_desc,omitempty"`
 	IsReply               *wrapperspb.BoolValue  `protobuf:"bytes,26,opt,name=is_reply,json=isReply,proto3" json:"is_reply,omitempty"`
+	SocketCookie          uint64                 `protobuf:"varint,32,opt,name=socket_cookie,json=socketCookie,proto3" json:"socket_cookie,omitempty"` // set for the type SOCK
 	Summary               string                 `protobuf:"bytes,100000,opt,name=Summary,proto3" json:"Summary,omitempty"`
 	EgressAllowedBy       []*Policy              `protobuf:"bytes,21001,rep,name=egress_allowed_by,json=egressAllowedBy,proto3" json:"egress_allowed_by,omitempty"`
 	IngressAllowedBy      []*Policy              `protobuf:"bytes,21002,rep,name=ingress_allowed_by,json=ingressAllowedBy,proto3" json:"ingress_allowed_by,omitempty"`
@@ -664,6 +665,13 @@ func (x *Flow) GetIsReply() *wrapperspb.BoolValue {
 		return x.IsReply
 	}
 	return nil
+}
+
+func (x *Flow) GetSocketCookie() uint64 {
+	if x != nil {
+		return x.SocketCookie
+	}
+	return 0
 }
 
 func (x *Flow) GetSummary() string {
@@ -2569,7 +2577,7 @@ var File_api_hubble_flow_flow_proto protoreflect.FileDescriptor
 
 const file_api_hubble_flow_flow_proto_rawDesc = "" +
 	"\n" +
-	"\x1aapi/hubble/flow/flow.proto\x12\x04flow\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x1egoogle/protobuf/wrappers.proto\"\xc1\t\n" +
+	"\x1aapi/hubble/flow/flow.proto\x12\x04flow\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x1egoogle/protobuf/wrappers.proto\"\xe6\t\n" +
 	"\x04Flow\x12.\n" +
 	"\x04time\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x12\x12\n" +
 	"\x04uuid\x18\" \x01(\tR\x04uuid\x12'\n" +
@@ -2593,7 +2601,8 @@ const file_api_hubble_flow_flow_proto_rawDesc = "" +
 	"\x11policy_match_type\x18\x17 \x01(\rR\x0fpolicyMatchType\x12S\n" +
 	"\x17trace_observation_point\x18\x18 \x01(\x0e2\x1b.flow.TraceObservationPointR\x15traceObservationPoint\x12:\n" +
 	"\x10drop_reason_desc\x18\x19 \x01(\x0e2\x10.flow.DropReasonR\x0edropReasonDesc\x125\n" +
-	"\bis_reply\x18\x1a \x01(\v2\x1a.google.protobuf.BoolValueR\aisReply\x12\x1a\n" +
+	"\bis_reply\x18\x1a \x01(\v2\x1a.google.protobuf.BoolValueR\aisReply\x12#\n" +
+	"\rsocket_cookie\x18  \x01(\x04R\fsocketCookie\x12\x1a\n" +
 	"\aSummary\x18\xa0\x8d\x06 \x01(\tR\aSummary\x12:\n" +
 	"\x11egress_allowed_by\x18\x89\xa4\x01 \x03(\v2\f.flow.PolicyR\x0fegressAllowedBy\x12<\n" +
 	"\x12ingress_allowed_by\x18\x8a\xa4\x01 \x03(\v2\f.flow.PolicyR\x10ingressAllowedBy\x128\n" +

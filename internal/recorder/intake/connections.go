@@ -40,6 +40,7 @@ type end struct {
 type connection struct {
 	flows.Flow
 	client, server end
+	dial           dial // set when it is due
 	// counts is for a source that sums up connections: what the client's node has counted, and the server's.
 	counts [2]uint64
 	closed bool
@@ -162,13 +163,13 @@ func (c *connection) note(p *packet, isReply bool) {
 }
 
 // due calls fn for each connection that has waited long enough, in their order.
-func (all *connections) due(nowNS int64, fn func(*connection)) {
+func (all *connections) due(nowNS int64, fn func(waiter)) {
 	for len(all.waiting) > 0 && (all.waiting[0].dueNS <= nowNS || len(all.waiting) >= maxRemembered) {
 		w := all.waiting[0]
 		all.waiting[0] = waiter{}
 		all.waiting = all.waiting[1:]
 		all.retire(w)
-		fn(w.connection)
+		fn(w)
 	}
 }
 

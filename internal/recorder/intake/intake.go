@@ -39,6 +39,7 @@ type intake struct {
 
 	tracker     *flows.ContextTracker
 	connections connections
+	dials       dials
 	unnamed     []waiter // their pods are not in the log yet
 	refused     map[tuple]bool
 }
@@ -102,12 +103,15 @@ func (in *intake) add(f *flow.Flow, nowNS int64) error {
 		if len(in.otherDrops) < math.MaxUint8 {
 			in.otherDrops[reasonOf(f)]++
 		}
+	case errors.Is(err, errOther) && f.GetType() == flow.FlowType_SOCK:
+		in.dials.addSocket(f, &p, nowNS)
 	case errors.Is(err, errOther):
 	case err != nil:
 		return err
 	case f.GetL7() != nil:
 		in.addRequest(f.GetL7(), &p, nowNS)
 	default:
+		in.dials.addPacket(f, &p, nowNS)
 		in.connections.add(&p, nowNS)
 	}
 	return nil
@@ -148,7 +152,9 @@ func (in *intake) addRequest(l7 *flow.Layer7, p *packet, nowNS int64) {
 // record writes the rows that are due.
 func (in *intake) record(ctx context.Context, nowNS int64) {
 	in.unnamed = slices.DeleteFunc(in.unnamed, func(w waiter) bool { return in.write(ctx, w.connection, w.dueNS <= nowNS) })
-	in.connections.due(nowNS, func(c *connection) {
+	in.connections.due(nowNS, func(w waiter) {
+		c := w.connection
+		c.dial = in.dials.take(w.tuple, c.FirstNS)
 		if !in.write(ctx, c, len(in.unnamed) >= maxRemembered/16) {
 			in.unnamed = append(in.unnamed, waiter{connection: c, dueNS: nowNS + int64(podWithin)})
 		}
@@ -174,6 +180,10 @@ func (in *intake) write(ctx context.Context, c *connection, must bool) bool {
 	f.Src, f.Dst = c.client.addr, c.server.addr
 	if _, _, isService := view.ServiceAt(f.Dst, f.Port, f.Protocol); isService && f.Verdict != flows.Dropped {
 		return true // a trace point before the translation; a later one has the backend
+	}
+	f.Dialled = c.dial.dialled(view, f.Protocol)
+	if f.Reason == abi.NoBackend || f.Reason == abi.OutsideRange { // it was not translated
+		f.Dialled = cmp.Or(f.Dialled, dial{at: netip.AddrPortFrom(f.Dst, f.Port)}.dialled(view, f.Protocol))
 	}
 	src, dst := endpointOf(view, c.client), endpointOf(view, c.server)
 	f.SrcName, f.SrcIdentity = party(view, c.client, src)
