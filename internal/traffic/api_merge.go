@@ -89,6 +89,7 @@ func (s *trafficMap) add(way flows.Edge, l *EdgeStats) {
 	}
 	failed := l.Failed()
 	line.Failed, line.FailedUnixNs = failed.Count, failed.LastNS
+	l.fill(line, way.Protocol)
 	s.out.CountsLongerTime = s.out.CountsLongerTime || l.LongerTime
 	s.addLine(line)
 }
@@ -106,6 +107,7 @@ func (s *trafficMap) addLine(l *varvev1.TrafficLine) {
 	have.Audited += l.Audited
 	have.Failed += l.Failed
 	have.FailedUnixNs = max(have.FailedUnixNs, l.FailedUnixNs)
+	mergeTransfers(have, l)
 	// Prefer the node on which the connection had worked before. If it had worked on both or on neither, prefer the
 	// node with the earlier first drop.
 	worked, has := l.WorkedUntilUnixNs != 0, have.WorkedUntilUnixNs != 0

@@ -30,6 +30,7 @@ type EdgeStats struct {
 	// LongerTime says that the counts include a flow that was summed up over a long time, and reaches out of the period.
 	LongerTime bool
 
+	transfers
 	failures *failures // nil: no result is known
 }
 
@@ -48,20 +49,28 @@ func Map(
 	}
 	ways := map[row]*EdgeStats{} // avoids resolving the same names for each block
 	refused := map[flows.Link][]*EdgeStats{}
+	lineOf := func(f *flows.Flow) *EdgeStats {
+		way := flows.PortsOf(f)
+		way.From, way.To = names.RowEnds(f)
+		if lines[way] == nil {
+			lines[way] = new(EdgeStats)
+		}
+		return lines[way]
+	}
 	err := record.ReadReplies(ctx, flows.ReplyQuery{FromNS: fromNS, ToNS: toNS}, func(f *flows.Flow) error {
 		key := row{f.Key, f.Spread}
-		key.Row, key.Request = 0, flows.Request{}
+		key.Row, key.Request, key.Dialled = 0, flows.Request{}, flows.Dialled{}
 		line, known := ways[key]
 		if !known || f.DstName == "" { // an address may get another name
 			if f.Verdict == flows.Dropped || !onOtherNode(view, f.SrcName, names.Node()) {
-				way := flows.PortsOf(f)
-				way.From, way.To = names.RowEnds(f)
-				if line = lines[way]; line == nil {
-					line = new(EdgeStats)
-					lines[way] = line
-				}
+				line = lineOf(f)
 			}
 			ways[key] = line
+		}
+		if line != nil {
+			line.addTransfer(f)
+		} else if f.Replies.Stalled.Count > 0 { // the client's node may not have seen it
+			lineOf(f).Stalled.Add(f.Replies.Stalled)
 		}
 		if line != nil && f.Replies != (flows.Replies{}) {
 			line.failures = cmp.Or(line.failures, new(failures))
@@ -81,7 +90,7 @@ func Map(
 	if err != nil {
 		return nil, err
 	}
-	maps.DeleteFunc(lines, func(_ flows.Edge, l *EdgeStats) bool { return l.Allowed+l.Refused+l.Failed().Count == 0 })
+	maps.DeleteFunc(lines, func(_ flows.Edge, l *EdgeStats) bool { return l.isIdle() })
 	type subject struct {
 		link    flows.Link
 		request string
@@ -104,6 +113,10 @@ func Map(
 		}
 	}
 	return lines, nil
+}
+
+func (l *EdgeStats) isIdle() bool {
+	return l.Allowed+l.Refused+l.Failed().Count+l.Stalled.Count == 0 && !l.Volume.Known()
 }
 
 func (l *EdgeStats) add(f *flows.Flow) {
@@ -144,7 +157,8 @@ func Sample(
 		if best == failed && f.Dst == found.Dst && f.Replies.Answered.LastNS > found.LastNS && way.HasPortsOf(f) && names.Joins(f, way) {
 			best = allowed
 		}
-		if !fails && (f.Request.Protocol != "" && f.Verdict != flows.Dropped || f.Count == 0) || !way.HasPortsOf(f) {
+		onlyLate := f.Count == 0 && (found != nil || !f.Volume.Known()) // else the line may have no other flow
+		if !fails && (f.Request.Protocol != "" && f.Verdict != flows.Dropped || onlyLate) || !way.HasPortsOf(f) {
 			return nil
 		}
 		if !names.Joins(f, way) {

@@ -40,6 +40,7 @@ type shape struct {
 	namespaces, lines int
 	span, every       time.Duration
 	busy              bool // add the changes and flows of outage.go
+	volume            bool // add the transfers of volume.go
 }
 
 func main() {
@@ -49,6 +50,7 @@ func main() {
 	flag.DurationVar(&s.span, "span", 7*24*time.Hour, "length of the record")
 	flag.DurationVar(&s.every, "every", 2*time.Minute, "time between two blocks of the record; each connection is in every tenth block")
 	flag.BoolVar(&s.busy, "busy", false, "add many changes, a large outage, and traffic with the outside")
+	flag.BoolVar(&s.volume, "volume", false, "add the bytes of the connections")
 	flag.Parse()
 	if flag.NArg() != 1 {
 		flag.Usage()
@@ -143,6 +145,9 @@ func (s shape) writeFlows(dir string, w *logWriter, now, broken time.Time) error
 		seen = append(seen, request)
 		if s.busy {
 			seen = s.busyFlows(seen, at, at.Sub(broken))
+		}
+		if s.volume {
+			seen = withVolume(seen)
 		}
 		for i := range seen {
 			seen[i].FirstRevision, seen[i].LastRevision = w.revisionAt(seen[i].FirstNS), w.revisionAt(seen[i].LastNS)

@@ -1,6 +1,7 @@
 // Single flows, and what the flow records cover.
 import { CallError, list, ms, num, stream, type Json } from "./api-call";
 import { apiName, asClient, asServer, flags, outsideClients, outsideServers, type Silent } from "./api-common";
+import { volume, type Volume } from "./api-volume";
 
 /** Period has times in RFC 3339, or how long ago. An empty end means now. */
 export interface Period {
@@ -34,7 +35,10 @@ export interface Flow {
   direction: string;
   reason: string;
   subject: string; // its request or name, with the result
-  count: number;
+  count: number; // 0: the connections were opened earlier
+  dialled: string; // a Service with its port, or ""
+  volume?: Volume; // not set: unknown
+  stalls: number;
 }
 
 export interface Flows {
@@ -105,6 +109,9 @@ function flow(f: Json): Flow {
     reason: (f.dropReason ?? "") + (f.untracked ? " (no conntrack entry)" : ""),
     subject: r ? r.text + (r.result && ` → ${r.result}`) : "",
     count: num(f.count),
+    dialled: f.dialledService ? `${f.dialledService}:${num(f.dialledPort)}` : "",
+    volume: f.volume && volume(f.volume),
+    stalls: num(f.stalled),
   };
 }
 

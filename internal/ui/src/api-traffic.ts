@@ -1,6 +1,7 @@
 // The map and the timeline.
 import { call, list, ms, num, post } from "./api-call";
 import { asClient, asServer, logEvent, outsideClients, outsideServers, refusal, type LogEvent, type Refusal, type Silent } from "./api-common";
+import { volume, zoneVolume, type Volume, type ZoneVolume } from "./api-volume";
 
 export type Kind = "workload" | "name" | "outside" | "node" | "service";
 
@@ -20,6 +21,11 @@ export interface Way {
   audited: number;
   failed: number; // allowed, but refused by the server or unanswered; 0 if each server has answered since
   failedAt: number;
+  volume?: Volume; // not set: unknown
+  zones: ZoneVolume[];
+  stalls: number; // answered connections whose data then went unacknowledged
+  stalledAt: number;
+  dialled: string[]; // "shop/web at 80/tcp"
   reason: string;
   refusedBy: "egress" | "ingress";
   since: number; // time of the first drop
@@ -111,6 +117,11 @@ export async function getMap(at: string, seconds: number, signal?: AbortSignal):
     audited: num(l.audited),
     failed: num(l.failed),
     failedAt: ms(l.failedUnixNs),
+    volume: l.volume && volume(l.volume),
+    zones: list(l.zones).map(zoneVolume),
+    stalls: num(l.stalled),
+    stalledAt: ms(l.stalledUnixNs),
+    dialled: list(l.dialled).map((d: { name: string; port: string }) => `${d.name} at ${d.port}`),
     reason: l.reason ?? "",
     refusedBy: l.refusedBy ?? "ingress",
     since: ms(l.refusedSinceUnixNs),

@@ -21,6 +21,7 @@ import { nothing, show, view, write } from "./state";
 import { move } from "./timeline";
 import { clock, count, full, long, refusals, when } from "./text";
 import { Undo } from "./undo";
+import { Carried, Stalls, TopTalkers, Zones } from "./volume";
 import { suppose, WhatIf } from "./whatif";
 import { SpotPanel } from "./workload";
 
@@ -84,7 +85,8 @@ function Overview() {
   const over = s.lines.flatMap((l) => l.ways.filter((w) => w.over).map((way) => ({ l, way }))).sort((a, b) => b.way.since - a.way.since);
   const nothingSeen = s.lines.length === 0;
   const whole = traffic.value!.emptyServices.length ? "No recorded connection is broken" : "Nothing is broken";
-  const calm = failing.length ? "Some allowed connections fail" : nothingSeen ? "No flows are recorded" : whole;
+  const hasStalls = s.lines.some((l) => l.ways.some((w) => w.stalls > 0));
+  const calm = failing.length ? "Some allowed connections fail" : hasStalls ? "Some transfers have stalled" : nothingSeen ? "No flows are recorded" : whole;
   const at = view.value.at || now();
   const last = t?.breaks.filter((b) => b.since <= at).at(-1);
   const covered = anyBroken || undecided.value ? null : coverage.value;
@@ -126,6 +128,7 @@ function Overview() {
           <ul class="rows">{failing.slice(0, 12).map((l) => <Row key={l.id} line={l} note={`${l.ways[0]!.port}: last at ${when(l.ways[0]!.failedAt)}`} />)}</ul>
         </>
       )}
+      <Stalls lines={s.lines} period={counted()} />
       {asked.length > 0 && (
         <>
           <h2 id="drops">Drops on lines that have worked <small>{asked.length}</small></h2>
@@ -152,6 +155,8 @@ function Overview() {
           <ul class="rows">{refused.slice(0, 12).map((l) => <Row key={l.id} line={l} note={l.ways[0]!.refusal ? `${refusals(l.count, l.ways[0]!.refusal)}: ${l.ways[0]!.refusal.text}` : l.ways[0]!.reason} />)}</ul>
         </>
       )}
+      <TopTalkers lines={s.lines} period={counted()} />
+      <Zones lines={s.lines} period={counted()} />
       <Changes />
     </>
   );
@@ -202,7 +207,7 @@ function LinePanel({ line }: { line: Line }) {
         {standing === "refused" && <>{refusals(way.refused, way.refusal)} in {counted()}. It is not known to have worked before.{cause.is === "event" && ` It has been denied since ${deed(cause.event)} at ${when(cause.event.time)}.`}</>}
         {way.stalled && <>Nothing has worked on it since {when(way.stalled)}, when its client’s outage began. </>}
         {standing === "failing" && <>{count(way.failed)} connections failed in {counted()}, the last one at {when(way.failedAt)}.</>}
-        {standing === "ok" && <>{count(way.allowed)} connections in {counted()}{way.audited > 0 && `, ${count(way.audited)} of them only because of audit mode`}.</>}
+        {standing === "ok" && <>{way.allowed ? count(way.allowed) : "No new"} connections in {counted()}{way.audited > 0 && `, ${count(way.audited)} of them only because of audit mode`}.</>}
       </p>
       {line.ways.length > 1 ? (
         <div class="ports">
@@ -213,6 +218,7 @@ function LinePanel({ line }: { line: Line }) {
       ) : (
         <p class="faint">Port {way.port}</p>
       )}
+      <Carried way={way} />
       {error && <p class="note">{error}</p>}
       {e && <Because e={e} way={known} />}
     </>

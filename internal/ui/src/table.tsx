@@ -7,7 +7,7 @@ import { period, picture, traffic } from "./data";
 import { namespaceOf } from "./namespace";
 import { isForeign } from "./reader";
 import { noFilters, nothing, show, view, type Filters } from "./state";
-import { clock, count, when } from "./text";
+import { bytes, clock, count, when } from "./text";
 
 const mostRows = 200;
 const verdicts = ["forwarded", "dropped", "audit"];
@@ -78,7 +78,7 @@ export function Table() {
       <div class="scroll" onPointerEnter={() => (pointed.current = true)} onPointerLeave={() => (pointed.current = false)}>
         <table aria-busy={busy}>
           <thead>
-            <tr>{["Time", "Node", "Source", "Destination", "Port", "Verdict", "Reason", "Request or name", "Count"].map((title) => <th key={title}>{title}</th>)}</tr>
+            <tr>{["Time", "Node", "Source", "Destination", "Port", "Verdict", "Reason", "Request or name", "Count", "Sent", "Received"].map((title) => <th key={title}>{title}</th>)}</tr>
           </thead>
           <tbody>{answer?.flows.map((f, i) => <Row key={i} flow={f} />)}</tbody>
         </table>
@@ -99,8 +99,14 @@ function End({ end: { party, pod, address } }: { end: FlowEnd }) {
   return <td title={`${pod || party} ${note}`}>{pod || <>{party} <small>{note}</small></>}</td>;
 }
 
+function Size({ of }: { of?: number }) {
+  return of === undefined ? <td title="Not known">–</td> : <td>{bytes(of)}</td>;
+}
+
 function Row({ flow: f }: { flow: Flow }) {
   const explain = () => show({ ...nothing, from: f.from.party, to: f.to.party, port: f.port }, true);
+  const reason = f.stalls ? `${count(f.stalls)} stalled` : f.reason;
+  const subject = f.subject || (f.dialled && `service ${f.dialled}`);
   return (
     <tr class={f.verdict} tabIndex={0} onClick={explain} onKeyDown={(e) => e.key === "Enter" && explain()}>
       <td title={when(f.time)}>{clock(f.time)}</td>
@@ -109,9 +115,11 @@ function Row({ flow: f }: { flow: Flow }) {
       <End end={f.to} />
       <td>{f.port}</td>
       <td class="verdict">{f.verdict === "dropped" && "✕ "}{f.verdict} <small>{f.direction}</small></td>
-      <td title={f.reason}>{f.reason}</td>
-      <td title={f.subject}>{f.subject}</td>
-      <td>{count(f.count)}</td>
+      <td title={reason}>{reason}</td>
+      <td title={subject}>{subject}</td>
+      <td>{f.count ? count(f.count) : "open"}</td>
+      <Size of={f.volume?.sent} />
+      <Size of={f.volume?.received} />
     </tr>
   );
 }

@@ -7,6 +7,14 @@ export const full = (n: number): string => String(Math.round(n)).replace(/\B(?=(
 export const count = (n: number): string =>
   n < 10_000 ? full(n) : n < 1e6 ? `${Math.round(n / 1000)}k` : `${(n / 1e6).toFixed(1)}M`;
 
+const byteUnits = ["B", "KiB", "MiB", "GiB", "TiB", "PiB"];
+
+/** bytes formats a size: "512 B", "1.5 MiB". */
+export function bytes(n: number): string {
+  const power = Math.min(byteUnits.length - 1, Math.floor(Math.log2(Math.max(1, n)) / 10));
+  return `${(n / 1024 ** power).toFixed(power ? 1 : 0)} ${byteUnits[power]}`;
+}
+
 /** firstFew lists the first names, and counts the others. */
 export const firstFew = (all: string[], most: number): string => all.slice(0, most).join(", ") + (all.length > most ? ` and ${full(all.length - most)} more` : "");
 
