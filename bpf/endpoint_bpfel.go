@@ -593,6 +593,20 @@ type endpointSlotValue struct {
 	Pad   [5]uint8
 }
 
+type endpointSocketValue struct {
+	_           structs.HostLayout
+	Translation [8]struct {
+		_           structs.HostLayout
+		Service     [16]uint8
+		Backend     [16]uint8
+		ServicePort uint16
+		BackendPort uint16
+		Used        uint32
+	}
+	Serial  uint32
+	Foreign uint32
+}
+
 type endpointSourceRangeKey struct {
 	_         structs.HostLayout
 	Prefixlen uint32
@@ -674,6 +688,7 @@ const (
 	endpointMapShortIpv6      = "short_ipv6"
 	endpointMapSlots          = "slots"
 	endpointMapSnatNodes      = "snat_nodes"
+	endpointMapSockets        = "sockets"
 	endpointMapSourceRanges   = "source_ranges"
 	endpointMapTunnelMtu      = "tunnel_mtu"
 	endpointMapTunnelSource   = "tunnel_source"
@@ -796,6 +811,7 @@ type endpointMapSpecs struct {
 	ShortIpv6     *ebpf.MapSpec `ebpf:"short_ipv6"`
 	Slots         *ebpf.MapSpec `ebpf:"slots"`
 	SnatNodes     *ebpf.MapSpec `ebpf:"snat_nodes"`
+	Sockets       *ebpf.MapSpec `ebpf:"sockets"`
 	SourceRanges  *ebpf.MapSpec `ebpf:"source_ranges"`
 	TunnelMtu     *ebpf.MapSpec `ebpf:"tunnel_mtu"`
 	TunnelSource  *ebpf.MapSpec `ebpf:"tunnel_source"`
@@ -888,6 +904,7 @@ type endpointMaps struct {
 	ShortIpv6     *ebpf.Map `ebpf:"short_ipv6"`
 	Slots         *ebpf.Map `ebpf:"slots"`
 	SnatNodes     *ebpf.Map `ebpf:"snat_nodes"`
+	Sockets       *ebpf.Map `ebpf:"sockets"`
 	SourceRanges  *ebpf.Map `ebpf:"source_ranges"`
 	TunnelMtu     *ebpf.Map `ebpf:"tunnel_mtu"`
 	TunnelSource  *ebpf.Map `ebpf:"tunnel_source"`
@@ -954,6 +971,7 @@ func (m *endpointMaps) Close() error {
 		m.ShortIpv6,
 		m.Slots,
 		m.SnatNodes,
+		m.Sockets,
 		m.SourceRanges,
 		m.TunnelMtu,
 		m.TunnelSource,

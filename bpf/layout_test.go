@@ -202,6 +202,7 @@ func TestMapTypes(t *testing.T) {
 		"clock":         {4, reflect.TypeFor[abi.Clock]().Size()},
 		"hops":          {4, 104}, // used only by the programs
 		"events":        {0, 0},
+		"sockets":       {4, 328}, // package sockdiag reads it
 		"shares":        {4, reflect.TypeFor[abi.Shares]().Size()},
 		"tunnels":       {reflect.TypeFor[abi.IPCacheLPMKey]().Size(), reflect.TypeFor[abi.Tunnel]().Size()},
 		"routed":        {reflect.TypeFor[abi.IPCacheLPMKey]().Size(), reflect.TypeFor[abi.Addr]().Size()},

@@ -107,7 +107,7 @@ func take[T any](o *Objects, from map[string]*T) (err error) {
 }
 
 // fixedSizeMaps are the maps whose number of entries is part of the layout.
-var fixedSizeMaps = map[string]bool{"generations": true, "config": true, "counters": true, "held": true, "clock": true, "proxy": true, "shares": true, "service_config": true, "overlay": true, "framing": true, "tunnel_source": true, "tunnel_mtu": true, "kept_open": true, "host_firewall": true, "refusals": true, "l2_config": true, "overflow_use": true, "scratch": true, "entry_nodes": true}
+var fixedSizeMaps = map[string]bool{"generations": true, "config": true, "counters": true, "held": true, "clock": true, "proxy": true, "shares": true, "service_config": true, "overlay": true, "framing": true, "tunnel_source": true, "tunnel_mtu": true, "kept_open": true, "host_firewall": true, "refusals": true, "l2_config": true, "overflow_use": true, "scratch": true, "entry_nodes": true, "sockets": true}
 
 // unpinnedMaps are the maps that are not pinned. They disappear with the programs that use them.
 var unpinnedMaps = map[string]bool{"maglev": true, "members": true, "masquerade": true, "uplink_sources": true, "listeners": true, "hops": true,

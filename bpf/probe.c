@@ -39,16 +39,24 @@ static __always_inline bool parse_probe(struct __sk_buff *skb, struct packet *p)
 	return !parse_ports(skb, p, ETH_LEN + IPV6_LEN);
 }
 
+/* Counts a probe that cannot be delivered. The agent notices it, so it needs no event. */
+static __always_inline enum result drop_probe(const struct __sk_buff *skb, enum reason reason,
+					      enum direction direction)
+{
+	(count)(COUNTER_INDEX((__u32)reason, (__u32)direction), skb->len);
+	return DROP_REPORTED;
+}
+
 SEC("tc") enum result from_probe(struct __sk_buff *skb)
 {
 	struct packet p = { .direction = DIR_EGRESS, .ifindex = skb->ifindex };
 
 	if (!parse_probe(skb, &p))
-		return drop_unparsed(skb, REASON_MALFORMED, DIR_EGRESS);
+		return drop_probe(skb, REASON_MALFORMED, DIR_EGRESS);
 	if (p.protocol == PROTO_UDP && p.dst_port != bpf_htons(DNS_PORT))
 		return return_to_host(skb, &p);
 	if (!to_proxy(skb, &p, 0, p.dst_port == bpf_htons(DNS_PORT) ? 0 : TRACE_L7))
-		return drop_unparsed(skb, REASON_PROXY_MISSING, DIR_EGRESS);
+		return drop_probe(skb, REASON_PROXY_MISSING, DIR_EGRESS);
 	return TC_ACT_OK;
 }
 

@@ -384,6 +384,20 @@ type probeShares struct {
 	}
 }
 
+type probeSocketValue struct {
+	_           structs.HostLayout
+	Translation [8]struct {
+		_           structs.HostLayout
+		Service     [16]uint8
+		Backend     [16]uint8
+		ServicePort uint16
+		BackendPort uint16
+		Used        uint32
+	}
+	Serial  uint32
+	Foreign uint32
+}
+
 type probeTunnel struct {
 	_     structs.HostLayout
 	Node  uint64
@@ -425,6 +439,7 @@ const (
 	probeMapProxy        = "proxy"
 	probeMapRouted       = "routed"
 	probeMapShares       = "shares"
+	probeMapSockets      = "sockets"
 	probeMapTunnelMtu    = "tunnel_mtu"
 	probeMapTunnelSource = "tunnel_source"
 	probeMapTunnels      = "tunnels"
@@ -511,6 +526,7 @@ type probeMapSpecs struct {
 	Proxy        *ebpf.MapSpec `ebpf:"proxy"`
 	Routed       *ebpf.MapSpec `ebpf:"routed"`
 	Shares       *ebpf.MapSpec `ebpf:"shares"`
+	Sockets      *ebpf.MapSpec `ebpf:"sockets"`
 	TunnelMtu    *ebpf.MapSpec `ebpf:"tunnel_mtu"`
 	TunnelSource *ebpf.MapSpec `ebpf:"tunnel_source"`
 	Tunnels      *ebpf.MapSpec `ebpf:"tunnels"`
@@ -573,6 +589,7 @@ type probeMaps struct {
 	Proxy        *ebpf.Map `ebpf:"proxy"`
 	Routed       *ebpf.Map `ebpf:"routed"`
 	Shares       *ebpf.Map `ebpf:"shares"`
+	Sockets      *ebpf.Map `ebpf:"sockets"`
 	TunnelMtu    *ebpf.Map `ebpf:"tunnel_mtu"`
 	TunnelSource *ebpf.Map `ebpf:"tunnel_source"`
 	Tunnels      *ebpf.Map `ebpf:"tunnels"`
@@ -610,6 +627,7 @@ func (m *probeMaps) Close() error {
 		m.Proxy,
 		m.Routed,
 		m.Shares,
+		m.Sockets,
 		m.TunnelMtu,
 		m.TunnelSource,
 		m.Tunnels,

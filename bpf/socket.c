@@ -7,18 +7,9 @@
  * translated. The programs are attached to a cgroup. They also handle IPv4 addresses in the
  * form ::ffff:a.b.c.d.
  */
+#include "socket/refused.h"
 #include "peer/sender.h"
 #include "nat/service.h"
-
-/*
- * The services that each socket uses. A row is removed with its socket, and never evicted.
- */
-struct {
-	__uint(type, BPF_MAP_TYPE_SK_STORAGE);
-	__uint(map_flags, BPF_F_NO_PREALLOC);
-	__type(key, __s32);
-	__type(value, struct socket_value);
-} sockets SEC(".maps");
 
 /*
  * What each connected UDP socket was connected to, by its cookie. sock_diag gives the agent the
@@ -146,8 +137,8 @@ static __always_inline struct translation *oldest(struct socket_value *v)
  * Remembers that the socket uses a backend for a service. Without memory, it still works,
  * but the process sees the backend.
  */
-static __noinline void remember(struct bpf_sock *sk, const struct peer *service,
-				const struct slot_value *backend)
+static __always_inline void remember(struct bpf_sock *sk, const struct peer *service,
+				     const struct slot_value *backend)
 {
 	struct socket_value *v = bpf_sk_storage_get(&sockets, sk, 0, BPF_SK_STORAGE_GET_F_CREATE);
 	struct translation *t;
@@ -169,8 +160,8 @@ static __noinline void remember(struct bpf_sock *sk, const struct peer *service,
  * Returns the backend that an unconnected socket already uses for a service, if it can be
  * used further.
  */
-static __noinline bool recall(struct socket_value *v, const struct frontend_value *f,
-			      struct peer *p)
+static __always_inline bool recall(struct socket_value *v, const struct frontend_value *f,
+				   struct peer *p)
 {
 	struct translation *t = by_service(v, p);
 
@@ -341,7 +332,9 @@ static __noinline bool name_service(struct bpf_sock_addr *ctx, struct peer *p)
 	bool changed = false;                                                                      \
 	int verdict = translate(ctx, &p, connects, &changed);                                      \
                                                                                                    \
-	if (changed && verdict == PROCEED)                                                         \
+	if (verdict == REFUSE)                                                                     \
+		report_refused(ctx, &p.addr, p.port);                                              \
+	else if (changed)                                                                          \
 		set_peer##family(ctx, &p);                                                         \
 	return verdict
 

@@ -575,6 +575,7 @@ const (
 	socketMapClasses              = "classes"
 	socketMapClock                = "clock"
 	socketMapConfig               = "config"
+	socketMapContainers           = "containers"
 	socketMapCounters             = "counters"
 	socketMapCt4                  = "ct4"
 	socketMapCt6                  = "ct6"
@@ -697,6 +698,7 @@ type socketMapSpecs struct {
 	Classes       *ebpf.MapSpec `ebpf:"classes"`
 	Clock         *ebpf.MapSpec `ebpf:"clock"`
 	Config        *ebpf.MapSpec `ebpf:"config"`
+	Containers    *ebpf.MapSpec `ebpf:"containers"`
 	Counters      *ebpf.MapSpec `ebpf:"counters"`
 	Ct4           *ebpf.MapSpec `ebpf:"ct4"`
 	Ct6           *ebpf.MapSpec `ebpf:"ct6"`
@@ -779,6 +781,7 @@ type socketMaps struct {
 	Classes       *ebpf.Map `ebpf:"classes"`
 	Clock         *ebpf.Map `ebpf:"clock"`
 	Config        *ebpf.Map `ebpf:"config"`
+	Containers    *ebpf.Map `ebpf:"containers"`
 	Counters      *ebpf.Map `ebpf:"counters"`
 	Ct4           *ebpf.Map `ebpf:"ct4"`
 	Ct6           *ebpf.Map `ebpf:"ct6"`
@@ -835,6 +838,7 @@ func (m *socketMaps) Close() error {
 		m.Classes,
 		m.Clock,
 		m.Config,
+		m.Containers,
 		m.Counters,
 		m.Ct4,
 		m.Ct6,

@@ -486,6 +486,20 @@ type sockopsShares struct {
 	}
 }
 
+type sockopsSocketValue struct {
+	_           structs.HostLayout
+	Translation [8]struct {
+		_           structs.HostLayout
+		Service     [16]uint8
+		Backend     [16]uint8
+		ServicePort uint16
+		BackendPort uint16
+		Used        uint32
+	}
+	Serial  uint32
+	Foreign uint32
+}
+
 type sockopsTunnel struct {
 	_     structs.HostLayout
 	Node  uint64
@@ -537,6 +551,7 @@ const (
 	sockopsMapRouted         = "routed"
 	sockopsMapScanned        = "scanned"
 	sockopsMapShares         = "shares"
+	sockopsMapSockets        = "sockets"
 	sockopsMapTunnelMtu      = "tunnel_mtu"
 	sockopsMapTunnelSource   = "tunnel_source"
 	sockopsMapTunnels        = "tunnels"
@@ -637,6 +652,7 @@ type sockopsMapSpecs struct {
 	Routed       *ebpf.MapSpec `ebpf:"routed"`
 	Scanned      *ebpf.MapSpec `ebpf:"scanned"`
 	Shares       *ebpf.MapSpec `ebpf:"shares"`
+	Sockets      *ebpf.MapSpec `ebpf:"sockets"`
 	TunnelMtu    *ebpf.MapSpec `ebpf:"tunnel_mtu"`
 	TunnelSource *ebpf.MapSpec `ebpf:"tunnel_source"`
 	Tunnels      *ebpf.MapSpec `ebpf:"tunnels"`
@@ -709,6 +725,7 @@ type sockopsMaps struct {
 	Routed       *ebpf.Map `ebpf:"routed"`
 	Scanned      *ebpf.Map `ebpf:"scanned"`
 	Shares       *ebpf.Map `ebpf:"shares"`
+	Sockets      *ebpf.Map `ebpf:"sockets"`
 	TunnelMtu    *ebpf.Map `ebpf:"tunnel_mtu"`
 	TunnelSource *ebpf.Map `ebpf:"tunnel_source"`
 	Tunnels      *ebpf.Map `ebpf:"tunnels"`
@@ -756,6 +773,7 @@ func (m *sockopsMaps) Close() error {
 		m.Routed,
 		m.Scanned,
 		m.Shares,
+		m.Sockets,
 		m.TunnelMtu,
 		m.TunnelSource,
 		m.Tunnels,

@@ -8,7 +8,6 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"unsafe"
 
 	"github.com/cilium/ebpf"
 	"github.com/cilium/ebpf/ringbuf"
@@ -292,17 +291,16 @@ func (w *testbed) run(prog *ebpf.Program, p pod, f frame) result {
 // events returns the events that were not read yet.
 func (w *testbed) events() (events []abi.Event) {
 	w.t.Helper()
-	for w.ring.AvailableBytes() > 0 {
-		record, err := w.ring.Read()
-		if err != nil {
-			w.t.Fatal(err)
-		}
-		if len(record.RawSample) != int(unsafe.Sizeof(abi.Event{})) {
-			w.t.Fatalf("event of %d bytes, want %d", len(record.RawSample), unsafe.Sizeof(abi.Event{}))
-		}
-		events = append(events, *(*abi.Event)(unsafe.Pointer(&record.RawSample[0])))
+	for _, report := range w.reports() {
+		events = append(events, report.Event)
 	}
 	return events
+}
+
+// reports returns the records of the ring buffer that were not read yet.
+func (w *testbed) reports() []abi.Report {
+	w.t.Helper()
+	return readReports(w.t, w.ring)
 }
 
 // send does the same as run, but does not collect the effects.

@@ -47,6 +47,7 @@ func TestUnservedAddresses(t *testing.T) {
 			} {
 				w.run(in, at, f).refused(t, abi.NoService, abi.Ingress)
 			}
+			w.run(in, at, changed(to(v.cidr, sctp, 0, 6, 82), func(f *frame) { f.chunk = 1 })).refused(t, abi.NoBackend, abi.Ingress)
 			for name, f := range map[string]frame{"another address": to(v.remote, tcp, syn, 8, 81), "kube-proxy": to(v.cidr, tcp, ack, 9, 81)} {
 				n.expect(name, f, handedOn, f)
 			}

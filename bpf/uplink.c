@@ -165,7 +165,7 @@ __noinline enum result enter_by_rule(struct __sk_buff *skb, const struct packet 
 	    !side_is_served(&ct->side[ct_src_side(p) & 1]))
 		return TC_ACT_OK; /* it has begun in the stack */
 	if (!with_ethernet(skb, p))
-		return drop_unparsed(skb, REASON_MALFORMED, DIR_INGRESS);
+		return drop_failed(skb, p, REASON_MALFORMED, DIR_INGRESS);
 	return send_to_container(skb, cfg, to, ifindex, MARK_SERVED);
 }
 

@@ -593,6 +593,20 @@ type uplinkSlotValue struct {
 	Pad   [5]uint8
 }
 
+type uplinkSocketValue struct {
+	_           structs.HostLayout
+	Translation [8]struct {
+		_           structs.HostLayout
+		Service     [16]uint8
+		Backend     [16]uint8
+		ServicePort uint16
+		BackendPort uint16
+		Used        uint32
+	}
+	Serial  uint32
+	Foreign uint32
+}
+
 type uplinkSourceRangeKey struct {
 	_         structs.HostLayout
 	Prefixlen uint32
@@ -687,6 +701,7 @@ const (
 	uplinkMapShortIpv6      = "short_ipv6"
 	uplinkMapSlots          = "slots"
 	uplinkMapSnatNodes      = "snat_nodes"
+	uplinkMapSockets        = "sockets"
 	uplinkMapSourceRanges   = "source_ranges"
 	uplinkMapTunnelMtu      = "tunnel_mtu"
 	uplinkMapTunnelSource   = "tunnel_source"
@@ -822,6 +837,7 @@ type uplinkMapSpecs struct {
 	ShortIpv6     *ebpf.MapSpec `ebpf:"short_ipv6"`
 	Slots         *ebpf.MapSpec `ebpf:"slots"`
 	SnatNodes     *ebpf.MapSpec `ebpf:"snat_nodes"`
+	Sockets       *ebpf.MapSpec `ebpf:"sockets"`
 	SourceRanges  *ebpf.MapSpec `ebpf:"source_ranges"`
 	TunnelMtu     *ebpf.MapSpec `ebpf:"tunnel_mtu"`
 	TunnelSource  *ebpf.MapSpec `ebpf:"tunnel_source"`
@@ -927,6 +943,7 @@ type uplinkMaps struct {
 	ShortIpv6     *ebpf.Map `ebpf:"short_ipv6"`
 	Slots         *ebpf.Map `ebpf:"slots"`
 	SnatNodes     *ebpf.Map `ebpf:"snat_nodes"`
+	Sockets       *ebpf.Map `ebpf:"sockets"`
 	SourceRanges  *ebpf.Map `ebpf:"source_ranges"`
 	TunnelMtu     *ebpf.Map `ebpf:"tunnel_mtu"`
 	TunnelSource  *ebpf.Map `ebpf:"tunnel_source"`
@@ -1001,6 +1018,7 @@ func (m *uplinkMaps) Close() error {
 		m.ShortIpv6,
 		m.Slots,
 		m.SnatNodes,
+		m.Sockets,
 		m.SourceRanges,
 		m.TunnelMtu,
 		m.TunnelSource,

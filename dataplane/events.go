@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/binary"
 	"fmt"
+	"net/netip"
 	"time"
 	"unsafe"
 
@@ -17,8 +18,8 @@ import (
 // The programs wake up a waiting reader (bpf_ringbuf_submit without flags does that if all
 // earlier records were read), and a wake-up costs more than the packet of the event. With
 // the pause, the first event after a quiet time is read at once, and the events shortly
-// after it are read together, without a wake-up for each. The ring buffer holds 6,500
-// events, which allows 330,000 a second during a pause.
+// after it are read together, without a wake-up for each. The ring buffer holds 8,192
+// events, which allows 400,000 a second during a pause.
 const eventPause = 20 * time.Millisecond
 
 // Events calls fn for each record of the ring buffer until ctx ends, and then returns nil.
@@ -87,15 +88,22 @@ const (
 
 // decodeEvent decodes a record that the programs wrote.
 func decodeEvent(raw []byte) (datapath.Event, error) {
-	var e abi.Event
+	var report abi.Report
+	e := &report.Event
 	// Decode by hand: the layout with its padding comes from the programs, and package
 	// encoding/binary would add a microsecond to every new flow.
-	size := int(unsafe.Sizeof(e))
+	size := int(unsafe.Sizeof(*e))
 	// The kernel pads the records of the ring buffer to 8 bytes.
 	if len(raw) < size {
 		return datapath.Event{}, fmt.Errorf("map events: a record has %d bytes, an event %d", len(raw), size)
 	}
-	copy(unsafe.Slice((*byte)(unsafe.Pointer(&e)), size), raw)
+	// The programs of the last release write only the event.
+	copy(unsafe.Slice((*byte)(unsafe.Pointer(&report)), unsafe.Sizeof(report)), raw)
+	return eventOf(&report), nil
+}
+
+func eventOf(report *abi.Report) datapath.Event {
+	e := &report.Event
 	be := binary.BigEndian
 	out := datapath.Event{
 		Type: e.Type, Reason: e.Reason, Direction: e.Direction, SinceBoot: time.Duration(e.TimeNS),
@@ -108,5 +116,8 @@ func decodeEvent(raw []byte) (datapath.Event, error) {
 	if !e.Src.IsZero() || !e.Dst.IsZero() {
 		out.Src, out.Dst = e.Src.Addr(), e.Dst.Addr()
 	}
-	return out, nil
+	if port := be.Uint16(report.Dialled.PortBE[:]); port != 0 {
+		out.Dialled = netip.AddrPortFrom(report.Dialled.Addr.Addr(), port)
+	}
+	return out
 }

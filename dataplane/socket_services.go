@@ -29,6 +29,7 @@ func (d *Dataplane) SetContainers(namespaces map[int]string) error {
 	}
 	var errs []error
 	cookies, rows := map[int]uint64{}, map[uint64]uint8{}
+	interfaces := map[uint64]uint32{}
 	for ifindex, path := range namespaces {
 		cookie, known := x.hooked[ifindex]
 		if !known {
@@ -40,6 +41,10 @@ func (d *Dataplane) SetContainers(namespaces map[int]string) error {
 			}
 		}
 		cookies[ifindex], rows[cookie] = cookie, 1
+		interfaces[cookie] = uint32(ifindex)
+	}
+	if _, err := bpfmap.Sync("containers", x.sockets.Maps()["containers"], interfaces); err != nil {
+		return err
 	}
 	if _, err := bpfmap.Sync("hooked", x.sockets.Maps()["hooked"], rows); err != nil {
 		return err

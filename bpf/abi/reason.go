@@ -54,8 +54,10 @@ const (
 
 	NotMasqueraded Reason = 35 // it would leave the cluster with the address of a container
 
+	ConnectionLost Reason = 36 // a later packet of a connection to a service, whose backend or record is gone
+
 	// ReasonCount is one more than the highest reason.
-	ReasonCount = 36
+	ReasonCount = 37
 )
 
 var reasonNames = [ReasonCount]string{
@@ -69,7 +71,7 @@ var reasonNames = [ReasonCount]string{
 	"not from a node", "source of another node", "forged tunnel", "client address unknown", "not for a service",
 	"destination unknown", "not encrypted",
 	"protocol closed by policy", "protocol closed to nodes", "protocol not masqueraded",
-	"not masqueraded",
+	"not masqueraded", "connection lost",
 }
 
 // ByPolicy tells whether policy decided the drop.

@@ -25,6 +25,8 @@ type Event struct {
 	Src, Dst  netip.Addr
 	// SrcPort and DstPort; for ICMP the type and the code.
 	SrcPort, DstPort uint16
+	// Dialled is the address of the service that the client has asked for, if Dst is its backend. Otherwise it is not valid.
+	Dialled          netip.AddrPort
 	Length           int    // length of the packet in bytes
 	SrcPeer, DstPeer uint64 // the peers that the programs found for the addresses
 	// Row is the policy row that decided; 0: none did. Table is the table that was

@@ -28,6 +28,8 @@ type ExplainedEvent struct {
 	Source  ExplainedPeer
 	Dest    ExplainedPeer
 	Cause   *DropCause // nil: neither a row of a policy nor the node's enforcement mode decided
+	// Service is what the client has dialled. It is zero unless that is a Service, and this node knows it.
+	Service Dialled
 	// Request is set if a proxy judged a request. Then the event is not about a packet.
 	Request *ExplainRequest
 
@@ -82,6 +84,8 @@ type Explainer struct {
 	byAddr map[netip.Addr]*fsm.Endpoint // endpoints of this node, and others that were looked up
 	byID   map[uint32]*fsm.Endpoint     // endpoints of this node
 
+	services map[frontend]Dialled // those that were looked up in view
+
 	always  *DropCause // of a default deny; nil unless the node isolates all its endpoints
 	causes  map[verdictRow]*DropCause
 	indexed *projections.Tables // the tables whose rows are all in causes
@@ -111,12 +115,16 @@ func (x *Explainer) Explain(e datapath.Event) *ExplainedEvent {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	x.follow(view)
+	if tables != nil && isRefusal(&e) && e.SrcPeer == 0 { // the programs refuse before they look at the client
+		e.SrcPeer = tables.PeerOf(e.Src)
+	}
 	out := &ExplainedEvent{
 		Event: e, TimeNS: x.wallClock(e.SinceBoot), Subject: x.byID[e.Endpoint],
 		Source: x.party(e.SrcPeer, e.Src, tables), Dest: x.party(e.DstPeer, e.Dst, tables),
 		Cause: x.cause(verdictRow{e.Row, e.Type == abi.EventDrop || e.Type == abi.EventAudited}, tables),
 		View:  view, Tables: tables,
 	}
+	out.Service = x.dialled(&e, tables)
 	if e.Row == 0 && e.Reason.ByPolicy() && out.Subject != nil {
 		out.Cause = x.always
 	}
@@ -148,6 +156,7 @@ func (x *Explainer) follow(view fsm.View) {
 		return
 	}
 	x.always = nil
+	x.services = nil
 	if n, ok := view.Node(x.node); ok && n.Enforcement == fsm.EnforceAlways {
 		x.always = &DropCause{Rules: []string{n.Enforcement.Setting()}, Events: []log.Revision{n.Revision}}
 	}

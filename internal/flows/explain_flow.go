@@ -12,7 +12,7 @@ func (e *ExplainedEvent) Flow() (Flow, bool) {
 		Key: Key{
 			Src: e.Src, Dst: e.Dst, SrcName: e.Source.Workload(), DstName: e.Dest.Workload(),
 			SrcIdentity: e.Source.Identity, DstIdentity: e.Dest.Identity,
-			Protocol: e.Protocol, Port: e.DstPort, Direction: e.Direction, Row: e.Row,
+			Protocol: e.Protocol, Port: e.DstPort, Direction: e.Direction, Row: e.Row, Dialled: e.Service,
 		},
 		Count: 1, FirstNS: e.TimeNS, LastNS: e.TimeNS, FirstRevision: e.View.Revision(), LastRevision: e.View.Revision(),
 	}

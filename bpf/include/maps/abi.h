@@ -459,6 +459,7 @@ enum reason {
 	REASON_PORTLESS_NODE = 33,   /* a protocol without ports, between a container and a node */
 	REASON_PORTLESS_NAT = 34,    /* a protocol without ports, whose source must be translated */
 	REASON_NOT_MASQUERADED = 35, /* it would leave with the address of a container */
+	REASON_CONNECTION_LOST = 36, /* to a service, but its backend or its record is gone */
 	REASON_MAX,
 };
 
@@ -493,3 +494,16 @@ struct event {
 /* Older programs set neither bit, and their events may still be in the ring buffer. */
 #define EVENT_OPENS (1U << 8)	  /* as PKT_OPENS */
 #define EVENT_CONTINUES (1U << 9) /* TCP or SCTP, and not the first packet of a connection */
+
+/* The address and port of a service, as its client has dialled them. */
+struct dialled {
+	__u8 addr[16]; /* IPv4 as ::ffff:a.b.c.d */
+	__be16 port; /* 0: the client has dialled the destination itself, or the node cannot know */
+	__u8 pad[6];
+};
+
+/* A record of the map `events`. The last release writes and reads only the event. */
+struct report {
+	struct event event;
+	struct dialled dialled;
+};

@@ -7,6 +7,7 @@
 #pragma once
 
 #include "maps/abi_conntrack.h"
+#include "maps/abi_socket.h"
 
 /* For which clients a frontend is. */
 enum service_scope {
@@ -102,24 +103,6 @@ struct affinity_value {
 };
 
 #define CLIENT_NETNS 0xff /* first byte of a client; no client has a multicast address */
-
-/* A service that a socket uses, and the backend for it. */
-struct translation {
-	__u8 service[16];
-	__u8 backend[16];
-	__be16 service_port;
-	__be16 backend_port;
-	__u32 used; /* serial number within the socket; 0: unused */
-};
-
-#define SOCKET_TRANSLATIONS 8
-
-/* State of a socket. A connected socket has one translation, others can have several. */
-struct socket_value {
-	struct translation translation[SOCKET_TRANSLATIONS];
-	__u32 serial;
-	__u32 foreign; /* the newest backend is one as for CT_FOREIGN */
-};
 
 /* An address of the node at which node ports can be reached. */
 struct node_address {

@@ -27,34 +27,29 @@ static __noinline const struct frontend_value *client_frontend(const struct pack
 	return frontend_find(&at, cfg, is_node_port(cfg, p->dst_port) && is_other_node(&p->dst));
 }
 
-/* Tells the flow record that a client gets a refusal. The packet goes on, so it is not counted. */
-static __noinline void report_refusal(struct __sk_buff *skb, const struct packet *p)
-{
-	struct trace t = { .direction = DIR_EGRESS };
-
-	emit(skb, p, &t, EVENT_DROP, REASON_NO_BACKEND);
-}
-
 /*
  * Adds the record of a flow to a service. f is NULL for a connection whose backend no longer
  * exists. To refuse a client, it sends the client's packets back to the client, to port 0.
- * Nobody can listen there, so the client's own network stack returns an error.
+ * Nobody can listen there, so the client's own network stack returns an error. It returns 0, or
+ * the reason to drop p.
  */
-static __noinline bool client_open(struct __sk_buff *skb, struct packet *p,
-				   const struct frontend_value *f)
+static __noinline enum reason client_open(struct __sk_buff *skb, struct packet *p,
+					  const struct frontend_value *f)
 {
 	struct nat_plan plan = { .set = f ? f->set : NAT_NOBODY, .flags = CT_SERVICE };
 	bool elsewhere = f && (f->flags & FRONTEND_ELSEWHERE);
 
 	if (!f || !choose(f, p->protocol, &p->src, &plan.backend)) {
 		if (elsewhere || p->protocol == PROTO_SCTP) /* its ports cannot be changed */
-			return false;
-		if (f && nat_may_open(p))
-			report_refusal(skb, p);
+			return f ? REASON_NO_BACKEND : REASON_CONNECTION_LOST;
+		if (awaits_answer(p))
+			report_refusal(skb, p,
+				       f && nat_may_open(p) ? REASON_NO_BACKEND :
+							      REASON_CONNECTION_LOST);
 		plan.set = NAT_NOBODY;
 		__builtin_memcpy(plan.backend.addr, p->src.b, 16);
 	}
-	return nat_open(skb, p, &plan);
+	return nat_open(skb, p, &plan) ? 0 : REASON_NAT_FULL;
 }
 
 static __noinline enum result client_refused(struct __sk_buff *skb, const struct packet *p,
@@ -137,10 +132,13 @@ __noinline enum result to_service(struct __sk_buff *skb, struct packet *p, bool 
 			if (added <= 0)
 				return added ? client_refused(skb, p, REASON_NAT_FULL) :
 					       RESULT_CONTINUE;
-		} else if (!client_open(skb, p, f)) {
-			return client_refused(skb, p, REASON_NO_BACKEND);
-		} else if (tracked) {
-			end_untranslated(p);
+		} else {
+			enum reason reason = client_open(skb, p, f);
+
+			if (reason)
+				return client_refused(skb, p, reason);
+			if (tracked)
+				end_untranslated(p);
 		}
 		ct = nat_entering(p, NAT_FROM_CLIENT);
 	}

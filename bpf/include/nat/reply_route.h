@@ -89,7 +89,7 @@ __noinline enum result route_reply(struct __sk_buff *skb, const struct packet *p
 	if (wire_length(skb, p) > mtu) {
 		/* No error is sent about an error, or about a later fragment: RFC 1122. */
 		if ((p->flags & PKT_RELATED) || !transport(skb, p, ip_offset(p), &whole))
-			return drop_unparsed(skb, REASON_FRAGMENT, DIR_EGRESS);
+			return drop_failed(skb, p, REASON_FRAGMENT, DIR_EGRESS);
 		return tell_too_long(skb, p, mtu);
 	}
 	set_mark(skb, MARK_STRAIGHT); /* the other interface's program has nothing more to do */

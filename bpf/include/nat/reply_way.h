@@ -57,7 +57,7 @@ static __always_inline enum result send_by(struct __sk_buff *skb, const struct p
 					   __u32 ifindex, const struct bpf_redir_neigh *next)
 {
 	if (!ip_offset(p) && bpf_skb_change_head(skb, ETH_LEN, 0))
-		return drop_unparsed(skb, REASON_MALFORMED, DIR_EGRESS);
+		return drop_failed(skb, p, REASON_MALFORMED, DIR_EGRESS);
 	return bpf_redirect_neigh(ifindex, next, sizeof(*next), 0);
 }
 

@@ -54,7 +54,7 @@ __noinline enum result tell_too_long(struct __sk_buff *skb, const struct packet 
 	if (!err && ip_offset(p)) /* the interface accepts only its own MAC address */
 		err = bpf_skb_load_bytes(skb, 6, &m, 6) ?: bpf_skb_store_bytes(skb, 0, &m, 6, 0);
 	if (err)
-		return drop_unparsed(skb, REASON_MALFORMED, DIR_EGRESS);
+		return drop_failed(skb, p, REASON_MALFORMED, DIR_EGRESS);
 	mark_sealed(skb); /* its source may be another node */
 	return bpf_redirect(skb->ifindex, BPF_F_INGRESS);
 }

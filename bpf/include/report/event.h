@@ -6,6 +6,7 @@
  */
 #pragma once
 
+#include "report/dialled.h"
 #include "track/ipcache.h"
 #include "maps/maps.h"
 #include "peer/origin.h"
@@ -44,27 +45,47 @@ static __always_inline void count(__u32 index, __u64 bytes)
 	}
 }
 
-__noinline int emit(struct __sk_buff *skb, const struct packet *p, const struct trace *t,
-		    enum event_type type, enum reason reason)
+/* Returns room in the ring buffer for a holder, or NULL. bytes is the length of its packet. */
+static __always_inline struct report *reserve_report(__u32 holder, __u32 bytes)
 {
-	const union addr *client = 0;
-	struct event *e = 0;
+	struct report *r = share_event(holder) ? bpf_ringbuf_reserve(&events, sizeof(*r), 0) : 0;
 
-	if (!p || !t)
+	if (!r)
+		count(COUNTER_LOST_EVENTS, bytes);
+	return r;
+}
+
+/* Does the same, and describes a drop without addresses. */
+static __always_inline struct report *reserve_drop(__u32 holder, __u32 bytes, enum reason reason)
+{
+	struct report *r = reserve_report(holder, bytes);
+
+	if (!r)
 		return 0;
-	if (share_event(p))
-		e = bpf_ringbuf_reserve(&events, sizeof(*e), 0);
-	if (!e) {
-		count(COUNTER_LOST_EVENTS, skb->len);
-		return 0;
-	}
+	__builtin_memset(r, 0, sizeof(*r));
+	r->event.time_ns = bpf_ktime_get_boot_ns();
+	r->event.length = bytes;
+	r->event.type = EVENT_DROP;
+	r->event.reason = reason;
+	return r;
+}
+
+/* Fills all of r but the type and the reason. ct is the record of p, or NULL. */
+static __always_inline void describe(struct report *r, struct __sk_buff *skb,
+				     const struct packet *p, const struct trace *t,
+				     const struct ct_value *ct)
+{
+	struct event *e = &r->event;
+	const union addr *client = 0;
+
+	find_dialled(&r->dialled, skb, p, ct);
 	e->time_ns = bpf_ktime_get_boot_ns();
 	e->row = t->row;
 	e->table = t->table;
 	e->src_peer = t->src_peer;
 	e->dst_peer = t->dst_peer;
 	if ((skb->mark & MARK_MASK) == MARK_CLIENT)
-		client = origin_in(ct_find_here(p));
+		client = origin_in(ct);
 	else if ((skb->mark & MARK_MASK) == MARK_NAMED && t->src_peer == skb->tc_index)
 		client = named_lookup(skb, p);
 	if (client)
@@ -83,9 +104,7 @@ __noinline int emit(struct __sk_buff *skb, const struct packet *p, const struct 
 	e->length = skb->len;
 	e->endpoint = t->endpoint;
 	e->ifindex = p->ifindex;
-	e->type = type;
 	e->direction = t->direction;
-	e->reason = reason;
 	e->ethertype = p->ethertype;
 	/* The first 16 bits of the IP header have the DSCP. They are zero after an error. */
 	bpf_skb_load_bytes(skb, ip_offset(p), &e->dscp, sizeof(e->dscp));
@@ -99,7 +118,22 @@ __noinline int emit(struct __sk_buff *skb, const struct packet *p, const struct 
 		e->dscp |= EVENT_OPENS;
 	else if (p->tcp)
 		e->dscp |= EVENT_CONTINUES;
-	bpf_ringbuf_submit(e, 0);
+}
+
+__noinline int emit(struct __sk_buff *skb, const struct packet *p, const struct trace *t,
+		    enum event_type type, enum reason reason)
+{
+	struct report *r;
+
+	if (!p || !t)
+		return 0;
+	r = reserve_report(HOLDER_ID(p->ifindex, (__u32)p->direction), skb->len);
+	if (!r)
+		return 0;
+	r->event.type = type;
+	r->event.reason = reason;
+	describe(r, skb, p, t, ct_find_here(p));
+	bpf_ringbuf_submit(r, 0);
 	return 0;
 }
 
@@ -148,10 +182,46 @@ static __noinline enum result drop_early(struct __sk_buff *skb, const struct pac
 	return drop(skb, p, &t, reason);
 }
 
-/* Counts a drop without an event, where no struct packet describes the packet as it is. */
-static __always_inline enum result drop_unparsed(const struct __sk_buff *skb, enum reason reason,
-						 enum direction direction)
+/* Drops p, at any hook, after a step has failed. The packet itself may be half changed. */
+static __noinline enum result drop_failed(struct __sk_buff *skb, const struct packet *p,
+					  enum reason reason, enum direction direction)
 {
+	struct trace t = { .direction = direction };
+
+	return drop(skb, p, &t, reason);
+}
+
+/* Drops a packet that no struct packet describes, so its event has no addresses. */
+__noinline enum result drop_unparsed(struct __sk_buff *skb, enum reason reason,
+				     enum direction direction)
+{
+	struct report *r;
+
 	count(COUNTER_INDEX((__u32)reason, (__u32)direction), skb->len);
+	if (is_noise(reason))
+		return DROP_REPORTED;
+	r = reserve_drop(HOLDER_ID(skb->ifindex, (__u32)direction), skb->len, reason);
+	if (!r)
+		return DROP_REPORTED;
+	r->event.ifindex = skb->ifindex;
+	r->event.direction = direction;
+	r->event.ethertype = skb->protocol;
+	bpf_ringbuf_submit(r, 0);
 	return DROP_REPORTED;
+}
+
+/* Reports that the sender of p gets a refusal. p goes on to who refuses it, so it is not counted.
+ */
+static __noinline void report_refusal(struct __sk_buff *skb, const struct packet *p,
+				      enum reason reason)
+{
+	struct trace t = { .direction = p->direction };
+
+	emit(skb, p, &t, EVENT_DROP, reason);
+}
+
+/* Reports whether a refusal of p fails a client. One that closes its connection loses nothing. */
+static __always_inline bool awaits_answer(const struct packet *p)
+{
+	return !(p->flags & PKT_RELATED) && !(p->tcp & (CT_TCP_FIN | CT_TCP_RST));
 }

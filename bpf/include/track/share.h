@@ -175,13 +175,13 @@ static __noinline int share_held_free(__u32 ifindex, __u32 direction, __u32 expi
 }
 
 /*
- * Charges the holder of p for an event. It returns false if the unread part of the ring
+ * Charges a holder for an event. It returns false if the unread part of the ring
  * buffer already contains its share. When the reader has read all of its events, the count
  * starts again.
  */
-static __always_inline bool share_event(const struct packet *p)
+static __always_inline bool share_event(__u32 holder)
 {
-	const __u32 size = sizeof(struct event) + BPF_RINGBUF_HDR_SZ;
+	const __u32 size = sizeof(struct report) + BPF_RINGBUF_HDR_SZ;
 	struct shares *all = shares_get();
 	__u64 written, unread;
 	struct holder *s;
@@ -189,7 +189,7 @@ static __always_inline bool share_event(const struct packet *p)
 
 	if (!all)
 		return true;
-	s = holder_of(all, p);
+	s = holder_get(all, holder);
 	written = bpf_ringbuf_query(&events, BPF_RB_PROD_POS);
 	unread = written - bpf_ringbuf_query(&events, BPF_RB_CONS_POS);
 	own = written - s->events_end < unread ? s->events : 0;

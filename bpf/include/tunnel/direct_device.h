@@ -168,7 +168,7 @@ __noinline enum result enter_direct(struct __sk_buff *skb, struct packet *p, __u
 	if (!reason && nat_enter(skb, p, nat_entering(p, NAT_IN)))
 		reason = REASON_MALFORMED;
 	if (reason == REASON_STALE)
-		return drop_unparsed(skb, REASON_NO_SERVICE, DIR_INGRESS);
+		return drop_failed(skb, p, REASON_NO_SERVICE, DIR_INGRESS);
 	if (reason)
 		return drop_at_tunnel(skb, p, reason);
 	result = serve_direct(skb, p);
@@ -216,7 +216,7 @@ __noinline enum result enter_search(struct __sk_buff *skb, const struct packet *
 		if (bpf_skb_store_bytes(skb, CLAIM_AT, &backend, sizeof(backend),
 					BPF_F_RECOMPUTE_CSUM) ||
 		    address_tunnel(skb, is_mapped(machine) ? machine->w[3] : 0, machine, VNI_CLAIM))
-			return drop_unparsed(skb, REASON_MALFORMED, DIR_INGRESS);
+			return drop_failed(skb, p, REASON_MALFORMED, DIR_INGRESS);
 		return bpf_redirect(skb->ifindex, 0);
 	}
 	if (vni != VNI_CLAIM || bpf_skb_load_bytes(skb, CLAIM_AT, &backend, sizeof(backend)))

@@ -65,7 +65,7 @@ __noinline enum result enter_first(struct __sk_buff *skb, struct packet *p, enum
 	}
 	to = endpoint_find(ifindex);
 	return to ? send_to_container(skb, cfg, to, ifindex, MARK_STRAIGHT) :
-		    drop_unparsed(skb, REASON_NO_ENDPOINT, DIR_INGRESS);
+		    drop_failed(skb, p, REASON_NO_ENDPOINT, DIR_INGRESS);
 }
 
 /*
@@ -202,10 +202,10 @@ __noinline enum result enter_framed_direct(struct __sk_buff *skb, struct packet 
 	bpf_csum_level(skb, BPF_CSUM_LEVEL_DEC);
 	eth = packet_start(skb);
 	if ((void *)(eth + 1) > packet_end(skb))
-		return drop_unparsed(skb, REASON_MALFORMED, DIR_INGRESS);
+		return drop_failed(skb, p, REASON_MALFORMED, DIR_INGRESS);
 	eth->type = p->ethertype;
 	if (nat_rewrite(skb, p, ct, TO_BACKEND))
-		return drop_unparsed(skb, REASON_MALFORMED, DIR_INGRESS);
+		return drop_failed(skb, p, REASON_MALFORMED, DIR_INGRESS);
 	return enter_container(skb, p, cfg, ct, ct_src_side(p));
 }
 

@@ -99,10 +99,10 @@ __noinline enum result search_relay(struct __sk_buff *skb, const struct packet *
 	if (whole) /* so the client need not send it again */
 		copy_to_all(skb, set, VNI_GUESSED);
 	if (!due)
-		return whole ? DROP_CONSUMED : drop_unparsed(skb, REASON_NO_SERVICE, DIR_INGRESS);
+		return whole ? DROP_CONSUMED : drop_failed(skb, p, REASON_NO_SERVICE, DIR_INGRESS);
 	*a = (struct asking){ now_ms(), a->tries + 1 };
 	if (bpf_skb_change_tail(skb, QUESTION_BYTES, 0))
-		return drop_unparsed(skb, REASON_MALFORMED, DIR_INGRESS);
+		return drop_failed(skb, p, REASON_MALFORMED, DIR_INGRESS);
 	copy_to_all(skb, set, VNI_QUESTION);
 	return DROP_CONSUMED;
 }

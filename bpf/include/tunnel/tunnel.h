@@ -228,7 +228,7 @@ static __always_inline enum result enter_flow(struct __sk_buff *skb, struct pack
 	if (!ct->side[(src ^ 1) & 1].ifindex)
 		return TC_ACT_UNSPEC;
 	if (ct_answers(ct->flags, src) && from_service(skb, p, ct))
-		return drop_unparsed(skb, REASON_MALFORMED, DIR_INGRESS);
+		return drop_failed(skb, p, REASON_MALFORMED, DIR_INGRESS);
 	return enter_container(skb, p, cfg, ct, src);
 }
 
@@ -387,7 +387,7 @@ static __noinline enum result send_if_fits(struct __sk_buff *skb, const struct p
 	const struct config *cfg = config_get();
 
 	if (!cfg || !to)
-		return drop_unparsed(skb, REASON_NO_ENDPOINT, DIR_INGRESS);
+		return drop_failed(skb, p, REASON_NO_ENDPOINT, DIR_INGRESS);
 	return fits_link(skb, p, ifindex) ? send_to_container(skb, cfg, to, ifindex, 0) : TC_ACT_OK;
 }
 
@@ -411,7 +411,7 @@ __noinline enum result enter_slowly(struct __sk_buff *skb, struct packet *p, boo
 			return result;
 		translated = translate_entering(skb, p);
 		if (translated < 0)
-			return drop_unparsed(skb, REASON_MALFORMED, DIR_INGRESS);
+			return drop_failed(skb, p, REASON_MALFORMED, DIR_INGRESS);
 		result = translated ? send_unrouted(skb, p) : TC_ACT_OK;
 		if (result != TC_ACT_OK)
 			return result;

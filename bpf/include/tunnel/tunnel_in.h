@@ -38,7 +38,7 @@ static __always_inline enum result enter_from_tunnel(struct __sk_buff *skb)
 		return drop_at_tunnel(skb, &p, REASON_TUNNEL_STRANGER);
 	if (is_direct_vni(vni) && vni >= VNI_QUESTION)
 		return parsed == PARSED_FLOW ? enter_search(skb, &p, vni, &machine) :
-					       drop_unparsed(skb, REASON_MALFORMED, DIR_INGRESS);
+					       drop_at_tunnel(skb, &p, REASON_MALFORMED);
 	if (is_direct_vni(vni))
 		return enter_direct(skb, &p, vni, &machine);
 	clamp_mss(skb, &p);

@@ -28,6 +28,21 @@ static __noinline bool in_ranges(__u64 set, const struct packet *p)
 }
 
 /*
+ * Does the work of refusing_host(), and reports the refusal. known says that p opens a flow to a
+ * frontend. If p gets no answer, it is reported when it is dropped.
+ */
+static __always_inline bool refuse_client(struct __sk_buff *skb, struct packet *p, bool known,
+					  struct slot_value *backend)
+{
+	enum reason reason = known ? REASON_NO_BACKEND : REASON_NO_SERVICE;
+	bool fails = awaits_answer(p), redirected = refusing_host(p, backend);
+
+	if (fails && !(p->flags & PKT_UNANSWERED))
+		report_refusal(skb, p, nat_may_open(p) ? reason : REASON_CONNECTION_LOST);
+	return redirected;
+}
+
+/*
  * Handles the first packet from a client to a service. f is NULL if the packet belongs to a
  * connection whose backend no longer exists. It returns RESULT_TO_NODE for direct server return.
  * Global, so verified only once.
@@ -49,8 +64,11 @@ __noinline enum result open_service(struct __sk_buff *skb, struct packet *p,
 		if (!f || !choose(f, p->protocol, &p->src, &plan.backend)) {
 			if (f && (f->flags & FRONTEND_ELSEWHERE))
 				return refuse_packet(skb, p, REASON_NO_BACKEND);
-			if (!refusing_host(p, &plan.backend))
+			if (!refuse_client(skb, p, f, &plan.backend)) {
+				if (f && (p->flags & PKT_UNANSWERED))
+					return refuse_packet(skb, p, REASON_NO_BACKEND);
 				return TC_ACT_UNSPEC; /* the host refuses */
+			}
 			plan.set = NAT_NOBODY;
 		}
 		if (f && (f->flags & FRONTEND_DIRECT) && !(plan.backend.flags & BACKEND_HERE) &&

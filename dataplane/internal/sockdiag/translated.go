@@ -23,7 +23,7 @@ const (
 	valueAttribute    = 3  // SK_DIAG_BPF_STORAGE_MAP_VALUE
 )
 
-// socketValue is struct socket_value of bpf/include/maps/abi_service.h.
+// socketValue is struct socket_value of bpf/include/maps/abi_socket.h.
 type socketValue struct {
 	Translations [8]abi.Translation
 	_            uint32
