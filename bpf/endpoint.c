@@ -15,6 +15,7 @@
 #include "container/flow.h"
 #include "parse/held.h"
 #include "track/ipcache.h"
+#include "report/meter.h"
 #include "container/neighbour.h"
 #include "parse/parse.h"
 #include "policy/policy.h"
@@ -334,6 +335,7 @@ static __noinline enum result established(struct __sk_buff *skb, struct packet *
 		t.endpoint = own->id;
 	if (ct->flags & CT_L7)
 		t.flags = TRACE_L7;
+	meter_packet(skb, p, ct, ct_src_side(p));
 	ct_touch(ct, p, cfg, ct_src_side(p), ct->flags, now_seconds());
 	if (ct_answers(ct->flags, ct_src_side(p)) && from_service(skb, p, ct))
 		return drop_early(skb, p, 0, REASON_MALFORMED);
@@ -408,6 +410,8 @@ static __always_inline enum result flow(struct __sk_buff *skb, struct packet *p,
 			return slow(skb, p, ct);
 		return established(skb, p, ct);
 	}
+	if (counts_here(p, ct, src))
+		meter_packet(skb, p, ct, src);
 	ct_touch(ct, p, cfg, src, judged.flags, now);
 	if (ct_answers(judged.flags, src) && from_service(skb, p, ct))
 		return drop_early(skb, p, 0, REASON_MALFORMED);

@@ -132,7 +132,7 @@ type endpointCtValue struct {
 	BackendPort uint16
 	ServicePort uint16
 	NodePort    uint16
-	Pad         uint16
+	Meter       uint16
 	Set         uint64
 	Client      [16]uint8
 	Backend     [16]uint8
@@ -403,6 +403,52 @@ type endpointMembers struct {
 	Addr  [511]endpointAddr
 }
 
+type endpointMeter struct {
+	_     structs.HostLayout
+	Owner uint64
+	Sent  [2]struct {
+		_       structs.HostLayout
+		Packets uint64
+		Bytes   uint64
+	}
+	Resent        [2]uint8
+	Closed        [2]uint8
+	Acked         [2]uint16
+	StalledNs     uint64
+	Holder        uint32
+	Client        uint8
+	StallTaken    uint8
+	Pad           [2]uint8
+	FirstResentNs [2]uint64
+	LastResentNs  [2]uint64
+	Opening       struct {
+		_       structs.HostLayout
+		Event   endpointEvent
+		Dialled struct {
+			_    structs.HostLayout
+			Addr [16]uint8
+			Port uint16
+			Pad  [6]uint8
+		}
+	}
+	Taken [2]struct {
+		_       structs.HostLayout
+		Packets uint64
+		Bytes   uint64
+	}
+	Pad2 uint64
+}
+
+type endpointMeterUse struct {
+	_      structs.HostLayout
+	Length uint32
+	WakeAt int32
+	Used   int32
+	Pad    uint32
+	Missed uint64
+	Held   [4096]int32
+}
+
 type endpointNatKey struct {
 	_        structs.HostLayout
 	Src      [16]uint8
@@ -666,6 +712,9 @@ const (
 	endpointMapL2Secrets      = "l2_secrets"
 	endpointMapL2Silenced     = "l2_silenced"
 	endpointMapLeftBackends   = "left_backends"
+	endpointMapMeterUse       = "meter_use"
+	endpointMapMeterWake      = "meter_wake"
+	endpointMapMeters         = "meters"
 	endpointMapNat            = "nat"
 	endpointMapNodeAddresses  = "node_addresses"
 	endpointMapOrigins        = "origins"
@@ -789,6 +838,9 @@ type endpointMapSpecs struct {
 	L2Secrets     *ebpf.MapSpec `ebpf:"l2_secrets"`
 	L2Silenced    *ebpf.MapSpec `ebpf:"l2_silenced"`
 	LeftBackends  *ebpf.MapSpec `ebpf:"left_backends"`
+	MeterUse      *ebpf.MapSpec `ebpf:"meter_use"`
+	MeterWake     *ebpf.MapSpec `ebpf:"meter_wake"`
+	Meters        *ebpf.MapSpec `ebpf:"meters"`
 	Nat           *ebpf.MapSpec `ebpf:"nat"`
 	NodeAddresses *ebpf.MapSpec `ebpf:"node_addresses"`
 	Origins       *ebpf.MapSpec `ebpf:"origins"`
@@ -882,6 +934,9 @@ type endpointMaps struct {
 	L2Secrets     *ebpf.Map `ebpf:"l2_secrets"`
 	L2Silenced    *ebpf.Map `ebpf:"l2_silenced"`
 	LeftBackends  *ebpf.Map `ebpf:"left_backends"`
+	MeterUse      *ebpf.Map `ebpf:"meter_use"`
+	MeterWake     *ebpf.Map `ebpf:"meter_wake"`
+	Meters        *ebpf.Map `ebpf:"meters"`
 	Nat           *ebpf.Map `ebpf:"nat"`
 	NodeAddresses *ebpf.Map `ebpf:"node_addresses"`
 	Origins       *ebpf.Map `ebpf:"origins"`
@@ -949,6 +1004,9 @@ func (m *endpointMaps) Close() error {
 		m.L2Secrets,
 		m.L2Silenced,
 		m.LeftBackends,
+		m.MeterUse,
+		m.MeterWake,
+		m.Meters,
 		m.Nat,
 		m.NodeAddresses,
 		m.Origins,

@@ -68,6 +68,11 @@ func TestLayout(t *testing.T) {
 		"clock":           reflect.TypeFor[abi.Clock](),
 		"counter_value":   reflect.TypeFor[abi.CounterValue](),
 		"event":           reflect.TypeFor[abi.Event](),
+		"dialled":         reflect.TypeFor[abi.Dialled](),
+		"report":          reflect.TypeFor[abi.Report](),
+		"amount":          reflect.TypeFor[abi.Amount](),
+		"meter":           reflect.TypeFor[abi.Meter](),
+		"meter_use":       reflect.TypeFor[abi.MeterUse](),
 		"tunnel":          reflect.TypeFor[abi.Tunnel](),
 		"overlay":         reflect.TypeFor[abi.Overlay](),
 		"framing":         reflect.TypeFor[abi.Framing](),
@@ -202,6 +207,9 @@ func TestMapTypes(t *testing.T) {
 		"clock":         {4, reflect.TypeFor[abi.Clock]().Size()},
 		"hops":          {4, 104}, // used only by the programs
 		"events":        {0, 0},
+		"meters":        {4, reflect.TypeFor[abi.Meter]().Size()},
+		"meter_use":     {4, reflect.TypeFor[abi.MeterUse]().Size()},
+		"meter_wake":    {0, 0},
 		"sockets":       {4, 328}, // package sockdiag reads it
 		"shares":        {4, reflect.TypeFor[abi.Shares]().Size()},
 		"tunnels":       {reflect.TypeFor[abi.IPCacheLPMKey]().Size(), reflect.TypeFor[abi.Tunnel]().Size()},

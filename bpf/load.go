@@ -107,7 +107,7 @@ func take[T any](o *Objects, from map[string]*T) (err error) {
 }
 
 // fixedSizeMaps are the maps whose number of entries is part of the layout.
-var fixedSizeMaps = map[string]bool{"generations": true, "config": true, "counters": true, "held": true, "clock": true, "proxy": true, "shares": true, "service_config": true, "overlay": true, "framing": true, "tunnel_source": true, "tunnel_mtu": true, "kept_open": true, "host_firewall": true, "refusals": true, "l2_config": true, "overflow_use": true, "scratch": true, "entry_nodes": true, "sockets": true}
+var fixedSizeMaps = map[string]bool{"generations": true, "config": true, "counters": true, "held": true, "clock": true, "proxy": true, "shares": true, "service_config": true, "overlay": true, "framing": true, "tunnel_source": true, "tunnel_mtu": true, "kept_open": true, "host_firewall": true, "refusals": true, "l2_config": true, "overflow_use": true, "scratch": true, "entry_nodes": true, "sockets": true, "meter_use": true, "meter_wake": true}
 
 // unpinnedMaps are the maps that are not pinned. They disappear with the programs that use them.
 var unpinnedMaps = map[string]bool{"maglev": true, "members": true, "masquerade": true, "uplink_sources": true, "listeners": true, "hops": true,
@@ -203,6 +203,9 @@ func loadSpec(spec *ebpf.CollectionSpec, dir string, opts Options) (_ *Objects, 
 	}
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("map shares: %w", err), objs.Close())
+	}
+	if err := objs.setMeterRoom(); err != nil {
+		return nil, errors.Join(err, objs.Close())
 	}
 	return objs, nil
 }

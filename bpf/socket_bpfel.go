@@ -126,7 +126,7 @@ type socketCtValue struct {
 	BackendPort uint16
 	ServicePort uint16
 	NodePort    uint16
-	Pad         uint16
+	Meter       uint16
 	Set         uint64
 	Client      [16]uint8
 	Backend     [16]uint8

@@ -132,7 +132,7 @@ type uplinkCtValue struct {
 	BackendPort uint16
 	ServicePort uint16
 	NodePort    uint16
-	Pad         uint16
+	Meter       uint16
 	Set         uint64
 	Client      [16]uint8
 	Backend     [16]uint8
@@ -401,6 +401,52 @@ type uplinkMembers struct {
 	Count uint64
 	Pad   uint64
 	Addr  [511]uplinkAddr
+}
+
+type uplinkMeter struct {
+	_     structs.HostLayout
+	Owner uint64
+	Sent  [2]struct {
+		_       structs.HostLayout
+		Packets uint64
+		Bytes   uint64
+	}
+	Resent        [2]uint8
+	Closed        [2]uint8
+	Acked         [2]uint16
+	StalledNs     uint64
+	Holder        uint32
+	Client        uint8
+	StallTaken    uint8
+	Pad           [2]uint8
+	FirstResentNs [2]uint64
+	LastResentNs  [2]uint64
+	Opening       struct {
+		_       structs.HostLayout
+		Event   uplinkEvent
+		Dialled struct {
+			_    structs.HostLayout
+			Addr [16]uint8
+			Port uint16
+			Pad  [6]uint8
+		}
+	}
+	Taken [2]struct {
+		_       structs.HostLayout
+		Packets uint64
+		Bytes   uint64
+	}
+	Pad2 uint64
+}
+
+type uplinkMeterUse struct {
+	_      structs.HostLayout
+	Length uint32
+	WakeAt int32
+	Used   int32
+	Pad    uint32
+	Missed uint64
+	Held   [4096]int32
 }
 
 type uplinkNatKey struct {
@@ -675,6 +721,9 @@ const (
 	uplinkMapMaglev         = "maglev"
 	uplinkMapMasquerade     = "masquerade"
 	uplinkMapMembers        = "members"
+	uplinkMapMeterUse       = "meter_use"
+	uplinkMapMeterWake      = "meter_wake"
+	uplinkMapMeters         = "meters"
 	uplinkMapNat            = "nat"
 	uplinkMapNodeAddresses  = "node_addresses"
 	uplinkMapOpening        = "opening"
@@ -811,6 +860,9 @@ type uplinkMapSpecs struct {
 	Maglev        *ebpf.MapSpec `ebpf:"maglev"`
 	Masquerade    *ebpf.MapSpec `ebpf:"masquerade"`
 	Members       *ebpf.MapSpec `ebpf:"members"`
+	MeterUse      *ebpf.MapSpec `ebpf:"meter_use"`
+	MeterWake     *ebpf.MapSpec `ebpf:"meter_wake"`
+	Meters        *ebpf.MapSpec `ebpf:"meters"`
 	Nat           *ebpf.MapSpec `ebpf:"nat"`
 	NodeAddresses *ebpf.MapSpec `ebpf:"node_addresses"`
 	Opening       *ebpf.MapSpec `ebpf:"opening"`
@@ -917,6 +969,9 @@ type uplinkMaps struct {
 	Maglev        *ebpf.Map `ebpf:"maglev"`
 	Masquerade    *ebpf.Map `ebpf:"masquerade"`
 	Members       *ebpf.Map `ebpf:"members"`
+	MeterUse      *ebpf.Map `ebpf:"meter_use"`
+	MeterWake     *ebpf.Map `ebpf:"meter_wake"`
+	Meters        *ebpf.Map `ebpf:"meters"`
 	Nat           *ebpf.Map `ebpf:"nat"`
 	NodeAddresses *ebpf.Map `ebpf:"node_addresses"`
 	Opening       *ebpf.Map `ebpf:"opening"`
@@ -992,6 +1047,9 @@ func (m *uplinkMaps) Close() error {
 		m.Maglev,
 		m.Masquerade,
 		m.Members,
+		m.MeterUse,
+		m.MeterWake,
+		m.Meters,
 		m.Nat,
 		m.NodeAddresses,
 		m.Opening,

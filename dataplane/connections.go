@@ -21,6 +21,9 @@ func (d *Dataplane) Reply(ctx context.Context, o datapath.Opening) (datapath.Rep
 	return d.flows.Reply(ctx, o)
 }
 
+// Dialled returns the address of the service that the client of a connection has dialled. It is not valid if there is none.
+func (d *Dataplane) Dialled(o datapath.Opening) (netip.AddrPort, error) { return d.flows.Dialled(o) }
+
 // UnansweredForwards calls fn for each client that the node has forwarded to another machine, without a reply so far.
 func (d *Dataplane) UnansweredForwards(ctx context.Context, fn func(o datapath.Opening, idle time.Duration)) error {
 	return d.flows.UnansweredForwards(ctx, fn)

@@ -101,6 +101,7 @@ type Dataplane struct {
 	bind map[uint32]int // the interfaces of the last Sync
 
 	eventsBusy   sync.Mutex
+	metersBusy   sync.Mutex                                 // held by Readings
 	eventHandler atomic.Pointer[func(datapath.Event) error] // the current function of Events
 }
 

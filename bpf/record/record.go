@@ -47,7 +47,7 @@ type Record struct {
 
 	ClientPortBE, FirstPortBE, BackendPortBE, ServicePortBE, NodePortBE [2]byte
 
-	_                              uint16
+	Meter                          uint16
 	Set                            uint64
 	Client, Backend, Service, Node abi.Addr
 }

@@ -46,6 +46,8 @@ func (n agent) observe(ctx context.Context, e *enforcer) (_ *observers, err erro
 		Kernel:   e.kernel.Events,
 		Notice:   n.env.Use[*nodes.PortGuard]().Notice,
 		Reply:    e.kernel.Reply,
+		Dialled:  e.kernel.Dialled,
+		Readings: e.kernel.Readings,
 		ProxyDir: proxyDir,
 		InForce:  e.loop.InForce,
 		Earlier:  e.loop.Earlier,

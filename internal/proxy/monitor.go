@@ -32,6 +32,10 @@ type MonitorConfig struct {
 	Notice func(datapath.Event)
 	// Reply asks conntrack what has come back for a connection. It may be nil.
 	Reply func(context.Context, datapath.Opening) (datapath.Reply, error)
+	// Dialled asks conntrack for the address of the Service that the client of a connection has dialled. It may be nil.
+	Dialled func(datapath.Opening) (netip.AddrPort, error)
+	// Readings calls a function with what connections have carried. It may be nil.
+	Readings func(context.Context, func(datapath.Reading)) error
 	// ProxyDir is the folder of the node's proxy; empty: it has none.
 	ProxyDir string
 	InForce  func() (fsm.View, *projections.Tables)
@@ -54,6 +58,8 @@ type MonitorEvents struct {
 	probes    probes
 	replies   *replies
 	counter   atomic.Pointer[func(*flows.ExplainedEvent, flows.Flow)]
+
+	dialledFailed atomic.Bool // that was logged
 }
 
 // NewMonitor returns Events without listeners.
@@ -75,6 +81,9 @@ func (x *MonitorEvents) Run(ctx context.Context) error {
 	if x.cfg.ProxyDir != "" {
 		g.Go(func() error { x.followRequests(ctx); return nil })
 		g.Go(func() error { newQuestions(x).follow(ctx); return nil })
+	}
+	if x.cfg.Readings != nil && x.cfg.Recorded != nil {
+		g.Go(func() error { return x.cfg.Readings(ctx, x.takeReading) })
 	}
 	g.Go(func() error {
 		if err := x.cfg.Kernel(ctx, x.takeFromKernel); ctx.Err() == nil {
@@ -127,10 +136,15 @@ func (x *MonitorEvents) count(e *flows.ExplainedEvent, f *flows.Flow, holder int
 	}
 }
 
-func (x *MonitorEvents) record(e *flows.ExplainedEvent, f *flows.Flow, holder int) {
+// describe sets the fields of a flow that only the record needs.
+func (x *MonitorEvents) describe(e *flows.ExplainedEvent, f *flows.Flow) {
 	x.contexts.Describe(f, e.View, e.Source.Endpoint, e.Dest.Endpoint)
+	f.Replies.AtServer = f.Verdict != flows.Dropped && e.Source.Endpoint != nil && e.Source.Endpoint.Node != x.cfg.Node
+}
+
+func (x *MonitorEvents) record(e *flows.ExplainedEvent, f *flows.Flow, holder int) {
+	x.describe(e, f)
 	allowed := f.Verdict != flows.Dropped
-	f.Replies.AtServer = allowed && e.Source.Endpoint != nil && e.Source.Endpoint.Node != x.cfg.Node
 	if allowed && e.Request != nil {
 		setReply(f, replyTo(&f.Request))
 	}

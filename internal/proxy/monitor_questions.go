@@ -123,9 +123,11 @@ func (q *questions) read(line []byte) {
 	if !ok {
 		return
 	}
+	dialled := q.dialledIn(&l)
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.key = strconv.AppendInt(append(append(q.key[:0], l.client...), l.asked...), int64(l.addresses), 10)
+	q.key = dialled.AppendTo(append(q.key, ' '))
 	t := q.tallies[string(q.key)]
 	if t == nil {
 		// A client may have only as many tallies as are still free.
@@ -134,7 +136,7 @@ func (q *questions) read(line []byte) {
 			q.lose()
 			return
 		}
-		first := q.explain(line)
+		first := q.explain(line, dialled)
 		if first == nil {
 			return
 		}
@@ -151,6 +153,20 @@ func (q *questions) read(line []byte) {
 		e.SrcPort = uint16(l.clientPort)
 		q.publish(e)
 	}
+}
+
+// dialledIn returns the Service's address that the client of a line has dialled, as [MonitorEvents.dialledBy] does.
+func (q *questions) dialledIn(l *questionLine) netip.AddrPort {
+	if q.cfg.Dialled == nil {
+		return netip.AddrPort{}
+	}
+	_, rest, _ := bytes.Cut(l.asked, []byte(`"server":"`))
+	server, rest, _ := bytes.Cut(rest, []byte(`"`))
+	protocol := policy.ProtoUDP
+	if bytes.HasPrefix(rest, []byte(`,"protocol":"tcp"`)) {
+		protocol = policy.ProtoTCP
+	}
+	return q.dialledBy(string(l.client)+":"+strconv.Itoa(l.clientPort), string(server), protocol)
 }
 
 // event returns a copy of the first event, with the time of the last question.
@@ -183,7 +199,7 @@ func (q *questions) flush() {
 }
 
 // explain returns a line as an event of the connection to the DNS server, or nil if the line is invalid.
-func (q *questions) explain(line []byte) *flows.ExplainedEvent {
+func (q *questions) explain(line []byte, dialled netip.AddrPort) *flows.ExplainedEvent {
 	var e dnsproxy.Entry
 	if json.Unmarshal(line, &e) != nil {
 		return nil
@@ -195,7 +211,7 @@ func (q *questions) explain(line []byte) *flows.ExplainedEvent {
 	}
 	of := datapath.Event{
 		Type: abi.EventNewFlow, Direction: abi.Egress, Protocol: policy.ProtoUDP,
-		Src: client.Addr(), SrcPort: client.Port(), Dst: server.Addr(), DstPort: server.Port(), Row: e.Row,
+		Src: client.Addr(), SrcPort: client.Port(), Dst: server.Addr(), DstPort: server.Port(), Row: e.Row, Dialled: dialled,
 	}
 	if e.Protocol == "tcp" {
 		of.Protocol = policy.ProtoTCP

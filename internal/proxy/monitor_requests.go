@@ -52,6 +52,7 @@ type requests struct {
 	revision  log.Revision        // of the state for which explained is valid
 	tables    *projections.Tables // of that state
 	explained map[judgedConnection]*flows.ExplainedEvent
+	dialled   recentlyDialled
 	// The current request. They are fields so that recording it allocates little.
 	event flows.ExplainedEvent
 	asked flows.ExplainRequest
@@ -62,6 +63,7 @@ type judgedConnection struct {
 	client, server, verdict string
 	direction               abi.Direction
 	peer, row               uint64
+	dialled                 netip.AddrPort
 }
 
 // maxExplained is how many explanations are remembered.
@@ -69,7 +71,8 @@ const maxExplained = 4096
 
 // request publishes an entry as an event of its connection.
 func (r *requests) request(e *l7.Entry) {
-	c := judgedConnection{e.Client, e.Server, e.Verdict, e.Direction, e.Peer, e.Row}
+	dialled := r.dialled.find(r.MonitorEvents, e.Client, e.Server, e.Time.Add(time.Duration(e.LatencyNS)))
+	c := judgedConnection{e.Client, e.Server, e.Verdict, e.Direction, e.Peer, e.Row, dialled}
 	connection := r.explain(c)
 	if connection == nil {
 		return
@@ -128,6 +131,7 @@ func (c judgedConnection) explain(with *flows.Explainer, tables *projections.Tab
 		Dst:       server.Addr(),
 		DstPort:   server.Port(),
 		Row:       c.row,
+		Dialled:   c.dialled,
 	}
 	setVerdict(&of, c.verdict)
 	if tables != nil {

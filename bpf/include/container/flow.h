@@ -12,6 +12,7 @@
 #include "container/own_node.h"
 #include "policy/entry.h"
 #include "track/fqdn.h"
+#include "report/meter.h"
 #include "policy/policy.h"
 #include "track/share.h"
 #include "tunnel/tunnel.h"
@@ -225,6 +226,7 @@ __noinline enum result open_flow(struct __sk_buff *skb, struct packet *p,
 		return drop(skb, p, &a.t, REASON_PROXY_MISSING);
 	if (!make_entry(p, own, &a, old))
 		return drop(skb, p, &a.t, REASON_CT_FULL);
+	meter_opening(skb, p, &a.t);
 	if ((a.t.flags & (TRACE_NAMED | TRACE_DNS)) == TRACE_NAMED && p->direction == DIR_EGRESS)
 		fqdn_note_flow(p, own->id);
 	if (cfg->new_flow_events && !a.t.audited)
@@ -258,6 +260,8 @@ static __noinline enum result confirm(struct __sk_buff *skb, const struct packet
 	else
 		renew_tunnel(p, far);
 	ct_set_judged(ct, now);
+	if (counts_here(p, ct, src))
+		meter_slowly(skb, p, ct, src);
 	ct_touch(ct, p, cfg, src, now.flags, now_seconds());
 	if (now.flags & CT_PROXY)
 		return with_proxy(skb, p, &a->t);

@@ -116,8 +116,8 @@ struct ct_value {
 	__be16 backend_port;
 	__be16 service_port;
 	__be16 node_port;
-	__u16 pad;
-	__u64 set; /* the set of the backend; 0: it is in none */
+	__u16 meter; /* index in the map `meters`, which may be outdated: report/meter.h */
+	__u64 set;   /* the set of the backend; 0: it is in none */
 	__u8 client[16];
 	__u8 backend[16];
 	__u8 service[16];

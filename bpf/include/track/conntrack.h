@@ -217,6 +217,18 @@ static __always_inline bool ct_has_container(const struct ct_value *ct)
 	return !(ct->flags & CT_UNJUDGED) && (ct->side[0].ifindex | ct->side[1].ifindex);
 }
 
+/*
+ * Returns the holder of a record: the container that has opened it, or else the incoming side of
+ * the one that it goes to. Without a container, it is the node.
+ */
+static __always_inline __u32 ct_holder(const struct ct_value *ct)
+{
+	__u32 opener = ct->flags & CT_ORIGIN;
+
+	return ct->side[opener].ifindex ? HOLDER_ID(ct->side[opener].ifindex, DIR_EGRESS) :
+					  HOLDER_ID(ct->side[opener ^ 1].ifindex, DIR_INGRESS);
+}
+
 static __always_inline bool has_connections(__u8 protocol)
 {
 	return protocol == PROTO_TCP || protocol == PROTO_SCTP;

@@ -127,14 +127,12 @@ __noinline int ct_unlink(const struct ct_value *ct, __u8 protocol)
 }
 
 /*
- * Charges the holder of a record: the container that has opened it, or else the incoming side of
- * the one that it goes to. Without a container, it is the node. An established connection has a
- * larger share. It returns false if the share is used up. Global, so verified only once.
+ * Charges the holder of a record. An established connection has a larger share. It returns false if
+ * the share is used up. Global, so verified only once.
  */
 __noinline bool ct_charge(const struct ct_value *ct, __u32 ipv4, bool established)
 {
 	const struct overflow_use *use = overflow_use_get();
-	__u32 opener, holder;
 	__s32 quarter;
 
 	if (!ct || !use)
@@ -143,10 +141,7 @@ __noinline bool ct_charge(const struct ct_value *ct, __u32 ipv4, bool establishe
 	if (established ? (ct->flags & (CT_REQUESTED | CT_SNAT)) && use->links >= 3 * quarter :
 			  use->links >= 2 * quarter)
 		return false;
-	opener = ct->flags & CT_ORIGIN;
-	holder = ct->side[opener].ifindex ? HOLDER_ID(ct->side[opener].ifindex, DIR_EGRESS) :
-					    HOLDER_ID(ct->side[opener ^ 1].ifindex, DIR_INGRESS);
-	return share_flow(holder, !ipv4, established);
+	return share_flow(ct_holder(ct), !ipv4, established);
 }
 
 /*

@@ -7,6 +7,7 @@
 #include "parse/early.h"
 #include "tunnel/frame.h"
 #include "policy/host.h"
+#include "report/meter.h"
 #include "tunnel/named.h"
 #include "nat/nat_ports.h"
 #include "peer/overlay.h"
@@ -203,10 +204,10 @@ static __always_inline enum result send_to_container(struct __sk_buff *skb,
 	return bpf_redirect(ifindex, 0);
 }
 
-/* Delivers the next packet of a flow into its container. */
-static __always_inline enum result enter_container(struct __sk_buff *skb, const struct packet *p,
-						   const struct config *cfg, struct ct_value *ct,
-						   __u32 src)
+/* Does the work of enter_container() for a packet that the meter has counted. */
+static __always_inline enum result enter_metered(struct __sk_buff *skb, const struct packet *p,
+						 const struct config *cfg, struct ct_value *ct,
+						 __u32 src)
 {
 	const struct ct_side *to = &ct->side[(src ^ 1) & 1];
 
@@ -215,6 +216,15 @@ static __always_inline enum result enter_container(struct __sk_buff *skb, const 
 	ct_touch(ct, p, cfg, src, ct->flags, now_seconds());
 	count(COUNTER_INDEX(REASON_FORWARDED, DIR_INGRESS), skb->len);
 	return bpf_redirect_peer(to->ifindex, 0);
+}
+
+/* Delivers the next packet of a flow into its container. */
+static __always_inline enum result enter_container(struct __sk_buff *skb, const struct packet *p,
+						   const struct config *cfg, struct ct_value *ct,
+						   __u32 src)
+{
+	meter_packet(skb, p, ct, src);
+	return enter_metered(skb, p, cfg, ct, src);
 }
 
 /*
@@ -227,9 +237,10 @@ static __always_inline enum result enter_flow(struct __sk_buff *skb, struct pack
 {
 	if (!ct->side[(src ^ 1) & 1].ifindex)
 		return TC_ACT_UNSPEC;
+	meter_packet(skb, p, ct, src);
 	if (ct_answers(ct->flags, src) && from_service(skb, p, ct))
 		return drop_failed(skb, p, REASON_MALFORMED, DIR_INGRESS);
-	return enter_container(skb, p, cfg, ct, src);
+	return enter_metered(skb, p, cfg, ct, src);
 }
 
 /*
