@@ -18,21 +18,10 @@ func (o *Objects) AttachProbe(ifindex int) (io.Closer, error) {
 	if err != nil {
 		return nil, fmt.Errorf("embedded object: %w", err)
 	}
-	used := map[string]bool{}
-	for _, ins := range spec.Programs["from_probe"].Instructions {
-		used[ins.Reference()] = true
-	}
-	for name := range spec.Maps {
-		if !used[name] { // the headers declare all maps
-			delete(spec.Maps, name)
-		}
-	}
-	c, err := o.loadSharingMaps(spec)
+	program, err := o.loadProgram(spec, "from_probe")
 	if err != nil {
 		return nil, fmt.Errorf("program for probes: %w", err)
 	}
-	program := c.DetachProgram("from_probe")
-	c.Close()
 	if !o.clsact {
 		l, err := link.AttachTCX(link.TCXOptions{Interface: ifindex, Program: program, Attach: hookFrom.attach})
 		if !errors.Is(err, ebpf.ErrNotSupported) {
@@ -43,4 +32,23 @@ func (o *Objects) AttachProbe(ifindex int) (io.Closer, error) {
 		return nil, errors.Join(err, program.Close())
 	}
 	return program, nil
+}
+
+// loadProgram loads the only program of an object file, with those maps of o that it uses.
+func (o *Objects) loadProgram(spec *ebpf.CollectionSpec, name string) (*ebpf.Program, error) {
+	used := map[string]bool{}
+	for _, ins := range spec.Programs[name].Instructions {
+		used[ins.Reference()] = true
+	}
+	for name := range spec.Maps {
+		if !used[name] { // the headers declare all maps
+			delete(spec.Maps, name)
+		}
+	}
+	c, err := o.loadSharingMaps(spec)
+	if err != nil {
+		return nil, err
+	}
+	defer c.Close()
+	return c.DetachProgram(name), nil
 }

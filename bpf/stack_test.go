@@ -41,7 +41,7 @@ func TestStackFitsOldKernels(t *testing.T) {
 }
 
 // objectFiles are all object files, by the name of their source.
-var objectFiles = map[string]func() (*ebpf.CollectionSpec, error){"endpoint": loadEndpoint, "socket": loadSocket, "uplink": loadUplink, "sockops": loadSockops, "listener": loadListener, "probe": loadProbe}
+var objectFiles = map[string]func() (*ebpf.CollectionSpec, error){"endpoint": loadEndpoint, "socket": loadSocket, "uplink": loadUplink, "sockops": loadSockops, "listener": loadListener, "probe": loadProbe, "netfilter": loadNetfilter}
 
 func stackFits(t *testing.T, spec *ebpf.CollectionSpec) {
 	const limit, unit = 512, 32

@@ -56,8 +56,10 @@ const (
 
 	ConnectionLost Reason = 36 // a later packet of a connection to a service, whose backend or record is gone
 
+	NodeFirewall Reason = 37 // the node's nftables or iptables have dropped it
+
 	// ReasonCount is one more than the highest reason.
-	ReasonCount = 37
+	ReasonCount = 38
 )
 
 var reasonNames = [ReasonCount]string{
@@ -71,7 +73,7 @@ var reasonNames = [ReasonCount]string{
 	"not from a node", "source of another node", "forged tunnel", "client address unknown", "not for a service",
 	"destination unknown", "not encrypted",
 	"protocol closed by policy", "protocol closed to nodes", "protocol not masqueraded",
-	"not masqueraded", "connection lost",
+	"not masqueraded", "connection lost", "firewall of the node",
 }
 
 // ByPolicy tells whether policy decided the drop.

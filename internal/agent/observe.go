@@ -55,6 +55,11 @@ func (n agent) observe(ctx context.Context, e *enforcer) (_ *observers, err erro
 		Recorded: o.flows,
 		Logger:   n.Logger,
 	})
+	if watch, err := e.kernel.WatchNetfilter(); err != nil {
+		n.Logger.Warn("what the node's nftables or iptables drop will look like connections without a reply", "error", err)
+	} else {
+		n.parts.OnClose(watch.Close)
+	}
 	o.shares = endpoint.NewQuotaWatcher(endpoint.QuotaConfig{
 		Kernel: e.kernel, Endpoints: e.endpoints, Proxy: proxy.Overuses(remote), Publish: o.events.Publish, Logger: n.Logger,
 	})

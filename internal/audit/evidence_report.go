@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/fsm/recorded"
 	"github.com/varve-net/varve/internal/flows"
@@ -149,6 +150,8 @@ func (s *SeenEvidence) explain(f failure) (EvidenceFinding, finding.Finding) {
 		drop := finding.Loss{Kind: finding.NodeDrops, Server: server, Port: port, Nodes: []string{f.node}, Reason: f.reason.String()}
 		if f.reason.ByPolicy() {
 			drop.Kind = finding.DropsAllowed
+		} else if f.reason == abi.NodeFirewall {
+			drop.Kind = finding.NodeFirewall
 		}
 		return Dropped, drop
 	case !isOutside && s.q.View.Condition(f.endpoint.Node).Dead:

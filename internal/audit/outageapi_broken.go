@@ -3,6 +3,7 @@ package audit
 import (
 	"cmp"
 	"fmt"
+	"net/netip"
 	"slices"
 	"strings"
 
@@ -182,6 +183,8 @@ func (b *broken) kind() string {
 		return "dns"
 	case found == OldAddress:
 		return "address"
+	case b.place().Kind == string(finding.NodeFirewall):
+		return "firewall"
 	case found == Dropped:
 		return "node"
 	case found == Stalled:
@@ -232,9 +235,15 @@ func (b *broken) causeKey(suspects map[string]int) string {
 		return fmt.Sprint(b.cause.Revision)
 	}
 	place := b.place()
+	if _, err := netip.ParseAddr(place.Server); err == nil && len(place.Nodes) == 0 { // a load balancer has many servers
+		return "at " + place.Server + " " + place.Port
+	}
 	if len(place.Nodes) == 0 {
 		return "at " + cmp.Or(workload.NameOf(cmp.Or(place.Server, place.Subject)), b.To)
 	}
 	node := slices.MaxFunc(place.Nodes, func(a, b string) int { return cmp.Or(cmp.Compare(suspects[a], suspects[b]), cmp.Compare(a, b)) })
+	if place.Kind == string(finding.NodeFirewall) {
+		return "firewall of " + node
+	}
 	return "node " + node
 }

@@ -1,6 +1,7 @@
 package audit
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
@@ -32,7 +33,7 @@ type usage struct {
 
 // dueNS returns by when the client would have connected again; 0 if it has no habit.
 func (u *usage) dueNS() int64 {
-	if u.count < regularAfter || u.client == "" {
+	if u.count < regularAfter {
 		return 0
 	}
 	pause := (u.lastNS - u.firstNS) / int64(u.count-1)
@@ -74,7 +75,7 @@ func (r *reader) addUse(l *readLink, f *flows.Flow) {
 	u.firstNS = earlier(u.firstNS, min(f.FirstNS, answered.LastNS))
 	if answered.LastNS >= u.lastNS {
 		u.lastNS, u.revision = answered.LastNS, answered.Revision
-		u.client, u.server, u.dialled = f.SrcName, f.DstName, f.Dialled
+		u.client, u.server, u.dialled = cmp.Or(f.SrcName, f.Src.String()), f.DstName, f.Dialled
 	}
 }
 

@@ -44,7 +44,7 @@ var jobs = []job{
 	},
 	{
 		pkg:   "dataplane",
-		quick: "TestTraffic|TestRestartUnderTraffic|TestIPVLAN$",
+		quick: "TestTraffic|TestRestartUnderTraffic|TestIPVLAN$|TestDropsOfTheNodesFirewall",
 		guest: "TestIPVLAN|TestBBR",
 		left: []left{
 			{"TestEveryPrefixOfTheWrites|TestACrashAnywhere|TestDeltasKeepTheOrder|TestADelta", "uses maps in memory, not in the kernel"},
@@ -52,7 +52,7 @@ var jobs = []job{
 		},
 		args:     []string{"-hammer.changes=10", "-undisturbed.changes=20"},
 		files:    []string{"deploy/helm/varve/values.yaml"},
-		commands: []string{"ss", "sh", "bash"},
+		commands: []string{"ss", "sh", "bash", "nft"},
 	},
 	{pkg: "dataplane/internal/hostnet"},
 	{pkg: "dataplane/internal/sockmap", commands: []string{"bash"}},

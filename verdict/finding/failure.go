@@ -43,7 +43,7 @@ func (f ServerFault) say(Clock) statement {
 		return Failure.says(f.Kind, "%s refuses these connections, and accepts others. It may restart, or a firewall rejects some.", dialled)
 	case IgnoresSome:
 		return Failure.says(f.Kind, "%s does not answer these connections, but it answers others. "+
-			"Probably a firewall drops them.", dialled)
+			"No node has reported a drop, so they probably end beyond the nodes, at a firewall.", dialled)
 	case Stalls:
 		return Failure.says(f.Kind, "Connections to %s pass the handshake, and then hang: their data is sent again and again, "+
 			"and never acknowledged. Probably the path loses large packets.", dialled)
@@ -68,6 +68,7 @@ var (
 	DropsAsNode  = variant[Loss]("drops-as-node")
 	DropsAllowed = variant[Loss]("drops-allowed")
 	NodeDead     = variant[Loss]("node-dead")
+	NodeFirewall = variant[Loss]("node-firewall")
 )
 
 func (f Loss) say(Clock) statement {
@@ -78,6 +79,9 @@ func (f Loss) say(Clock) statement {
 	case DropsAsNode:
 		return Failure.says(f.Kind, "Node %s has dropped the packets to %s (%s). "+
 			"They came with the address of node %s, so something has masqueraded them.", second, dialled, f.Reason, first)
+	case NodeFirewall:
+		return Failure.says(f.Kind, "The firewall of node %s drops the connections to %s. "+
+			"See `nft list ruleset` and `iptables-save` there.", first, dialled)
 	case NodeDead:
 		return Failure.says(f.Kind, "%s runs on node %s, which is dead.", f.Server, first)
 	case DropsAllowed:

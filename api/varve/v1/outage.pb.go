@@ -172,7 +172,7 @@ func (x *ListOutagesResponse) GetFindings() []*findingpb.Finding {
 type Outage struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Where they end: "policy", "service", "address" (no pod has it), "server", "dns", "node", "network",
-	// or "transfer" (it hangs after the handshake, for no known reason).
+	// "firewall" (a node's nftables or iptables), or "transfer" (it hangs after the handshake, for no known reason).
 	Kind          string               `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`
 	Open          bool                 `protobuf:"varint,2,opt,name=open,proto3" json:"open,omitempty"` // one of them still fails at the end of the period
 	SinceUnixNs   int64                `protobuf:"varint,3,opt,name=since_unix_ns,json=sinceUnixNs,proto3" json:"since_unix_ns,omitempty"`

@@ -460,6 +460,7 @@ enum reason {
 	REASON_PORTLESS_NAT = 34,    /* a protocol without ports, whose source must be translated */
 	REASON_NOT_MASQUERADED = 35, /* it would leave with the address of a container */
 	REASON_CONNECTION_LOST = 36, /* to a service, but its backend or its record is gone */
+	REASON_NODE_FIREWALL = 37,   /* nftables or iptables have dropped it: netfilter.c */
 	REASON_MAX,
 };
 
