@@ -22,6 +22,7 @@ export interface Outage {
   open: boolean;
   since: number;
   last: number;
+  until: number; // 0 while it is open
   attempts: number;
   links: BrokenLink[];
   cause?: Cause;
@@ -55,6 +56,7 @@ function outage(o: Json): Outage {
     open: o.open ?? false,
     since,
     last: ms(o.lastUnixNs),
+    until: ms(o.untilUnixNs),
     attempts: num(o.attempts),
     links: list(o.links).map(brokenLink),
     cause: o.cause?.kept ? { is: "event", event: logEvent(o.cause), time: since } : undefined,

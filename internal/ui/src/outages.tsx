@@ -46,7 +46,8 @@ function summary(o: Outage): string {
     o.cause ? beginning(word, o.cause, o.since) : `${word} ${when(o.since)}.`,
     o.reason,
     others > 0 && `The same for ${others} more.`,
-    `${count(o.attempts)} ${o.attempts === 1 ? "attempt" : "attempts"}, the last at ${when(o.last)}.`,
+    o.attempts ? `${count(o.attempts)} ${o.attempts === 1 ? "attempt" : "attempts"}, the last at ${when(o.last)}.` : "The client has fallen silent.",
+    !o.open && `It ended at ${when(o.until)}.`,
   ].filter(Boolean).join(" ");
 }
 
