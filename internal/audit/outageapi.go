@@ -96,7 +96,7 @@ func (s *OutageService) List(
 	gaps := slices.Concat(coverage.Gaps(out.Coverage), x.unexamined, s.States.Stale(), blindRecorder(out, hasFlows))
 	out.Doubts = finding.Encode(append(gaps, unexplainedPaths(paths, x.found, out.Coverage)...)...)
 	if recorded.Log(view) {
-		out.Findings = finding.Encode(finding.OnlyDrops)
+		out.Findings = finding.Encode(finding.HubbleLimits)
 	}
 	return connect.NewResponse(out), nil
 }

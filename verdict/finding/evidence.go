@@ -115,10 +115,9 @@ var (
 	NoneWorked  = remark("none-worked", Evidence, wide, "None is known to have worked.")
 )
 
-// OnlyDrops says what a list of outages lacks if its flows are Hubble's.
-var OnlyDrops = remark("only-drops", Caveat, always,
-	"Hubble's flows show what the CNI has dropped, and the DNS responses that its proxy has seen. "+
-		"They do not show a server that is down, a transfer that hangs, or a firewall outside the CNI.")
+// HubbleLimits says what a list of outages lacks if its flows are Hubble's.
+var HubbleLimits = remark("hubble-limits", Caveat, always,
+	"Hubble's flows do not show a transfer that hangs, a socket that the CNI refuses, or a failed lookup without a DNS rule.")
 
 // Hidden stands for assumptions that a team may not see.
 var Hidden = remark("hidden", Caveat, always,

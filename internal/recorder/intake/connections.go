@@ -1,6 +1,7 @@
 package intake
 
 import (
+	"math"
 	"net/netip"
 	"time"
 
@@ -17,6 +18,8 @@ const (
 	idleTime = time.Minute
 	// maxRemembered is how many connections one generation has at most.
 	maxRemembered = 1 << 17
+	// endOfFlows is the time at which all that waits is due, since no more flows come.
+	endOfFlows = math.MaxInt64 - int64(podWithin)
 )
 
 // tuple identifies a connection. The port of an ICMP message is its type.
@@ -44,6 +47,7 @@ type connection struct {
 	// counts is for a source that sums up connections: what the client's node has counted, and the server's.
 	counts [2]uint64
 	closed bool
+	opened bool // its SYN was seen
 }
 
 // connections joins the flows of each connection: those of several trace points and nodes, replies, and later packets.
@@ -52,6 +56,8 @@ type connections struct {
 	young, old map[tuple]*connection
 	youngNS    int64
 	waiting    []waiter // the oldest first
+	// hasReplies says that the source shows handshakes. An export may be filtered, and have only the first packets.
+	hasReplies bool
 }
 
 type waiter struct {
@@ -90,6 +96,7 @@ func (all *connections) add(p *packet, nowNS int64) {
 	}
 	c := all.find(t)
 	opens := !isReply && p.flags.GetSYN()
+	all.hasReplies = all.hasReplies || (isReply && p.flags.GetSYN())
 	droppedRequest := p.reason != 0 && !isReply
 	startsAnew := c.isRecorded() && ((opens && c.closed) || droppedRequest)
 	if c == nil || startsAnew {
@@ -155,7 +162,7 @@ func (c *connection) note(p *packet, isReply bool) {
 		c.Verdict, c.Reason, c.Direction = flows.Audited, abi.PolicyDefaultDeny, p.direction
 	}
 	if !isReply && p.flags.GetSYN() {
-		c.Untracked = false
+		c.Untracked, c.opened = false, true
 	}
 	if !isReply && len(p.names) > 0 {
 		c.DstNames = p.names
@@ -169,6 +176,10 @@ func (all *connections) due(nowNS int64, fn func(waiter)) {
 		all.waiting[0] = waiter{}
 		all.waiting = all.waiting[1:]
 		all.retire(w)
+		hasWaited := w.dueNS <= nowNS && nowNS < endOfFlows
+		if hasWaited && all.hasReplies && w.opened && w.Replies == (flows.Replies{}) {
+			w.Replies.Unanswered.Count = 1
+		}
 		fn(w)
 	}
 }

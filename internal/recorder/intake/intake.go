@@ -145,6 +145,9 @@ func (in *intake) addRequest(l7 *flow.Layer7, p *packet, nowNS int64) {
 	}
 	if response := l7.GetDns(); response != nil && p.reason == 0 {
 		in.names.addResponse(c.client, response)
+		if isReply {
+			c.Replies.Answered.Count = c.Count
+		}
 	}
 	in.connections.waiting = append(in.connections.waiting, waiter{connection: c, dueNS: nowNS + int64(settleTime)})
 }
@@ -163,7 +166,7 @@ func (in *intake) record(ctx context.Context, nowNS int64) {
 
 // finish writes all rows that wait.
 func (in *intake) finish(ctx context.Context) {
-	in.record(ctx, math.MaxInt64-int64(podWithin))
+	in.record(ctx, endOfFlows)
 	in.record(ctx, math.MaxInt64)
 }
 
@@ -214,7 +217,7 @@ func finishReplies(f *flows.Flow) {
 	if f.Verdict == flows.Dropped {
 		f.Replies = flows.Replies{}
 	}
-	for _, t := range []*flows.Tally{&f.Replies.Answered, &f.Replies.Refused} {
+	for _, t := range []*flows.Tally{&f.Replies.Answered, &f.Replies.Refused, &f.Replies.Unanswered} {
 		if t.Count > 0 {
 			t.LastNS, t.Revision = f.LastNS, f.LastRevision
 		}
