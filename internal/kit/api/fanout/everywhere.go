@@ -85,7 +85,11 @@ func inForceAt(ctx context.Context, node varvev1connect.PeerServiceClient, revis
 	wait := func(revision log.Revision, most time.Duration) error {
 		ctx, cancel := context.WithTimeout(ctx, most)
 		defer cancel()
-		_, err := node.InForce(ctx, connect.NewRequest(&varvev1.InForceRequest{Revision: uint64(revision)}))
+		req := &varvev1.InForceRequest{Revision: uint64(revision)}
+		_, err := node.InForce(ctx, connect.NewRequest(req))
+		if connect.CodeOf(err) == connect.CodeUnavailable { // a node that pauses for a second loses its connections
+			_, err = node.InForce(ctx, connect.NewRequest(req))
+		}
 		return err
 	}
 	err := wait(1, ReachTimeout)
