@@ -223,7 +223,7 @@ func TestAFileIsReadOnceAndItsBadLinesAreNamed(t *testing.T) {
 		}
 	}
 	all, gaps := readAll(t, store, began)
-	if want := []string{"web db 80 DROPPED x1", "web db 53 FORWARDED x1 dns a.example"}; !slices.Equal(all, want) {
+	if want := []string{"web db 80 DROPPED x1", "web db 53 FORWARDED x1 dns a.example answered"}; !slices.Equal(all, want) {
 		t.Errorf("got %q, want %q", all, want)
 	}
 	var lost uint64
