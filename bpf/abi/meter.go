@@ -3,7 +3,6 @@ package abi
 import (
 	"math"
 	"sync/atomic"
-	"time"
 )
 
 // Values and bits of Meter.Owner. bpf/include/maps/abi_meter.h explains them, and the fields of the types here.
@@ -21,12 +20,12 @@ const MaxMeters = 1 << 16
 // MeterNeverWake is the MeterUse.WakeAt of an agent that is awake.
 const MeterNeverWake = math.MaxInt32
 
-// A side has stalled if it has resent StallResent times, for StallTime, and the last segment has had no answer for
-// StallAnswerTime.
+// A side has stalled if it has resent StallResent times, for StallNS, and the last segment has had no answer for
+// StallAnswerNS.
 const (
-	StallResent     = 2
-	StallTime       = 2 * time.Second
-	StallAnswerTime = 500 * time.Millisecond
+	StallResent   = 2
+	StallNS       = 2_000_000_000
+	StallAnswerNS = 500_000_000
 )
 
 // Amount counts packets, and their bytes from the IP header on.

@@ -181,6 +181,9 @@ func (s *SeenEvidence) query() (EvidenceQuery, bool) {
 		q.Clients = a.From.Node.Addresses
 	case a.From.Addr.IsValid():
 		q.Clients = []netip.Addr{a.From.Addr}
+		if n, ok := s.q.View.NodeWithAddress(a.From.Addr); ok { // the route decides which of its addresses a node uses
+			q.Clients = append(q.Clients, n.Addresses...)
+		}
 	case a.From.Identity != abi.IdentityWorld:
 		return q, false
 	}

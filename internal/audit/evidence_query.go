@@ -212,7 +212,7 @@ func (c *EvidenceCollector) clip(f *flows.Flow, t flows.Tally) flows.Tally {
 
 // IsStray reports whether a drop is that of a late packet, which says nothing about new connections.
 func IsStray(f *flows.Flow) bool {
-	return f.Untracked || f.Reason == abi.NotMasqueraded || f.Reason == abi.ICMPUnsolicited
+	return f.Untracked || slices.Contains([]abi.Reason{abi.NotMasqueraded, abi.ICMPUnsolicited, abi.ConnectionLost}, f.Reason)
 }
 
 // IsDirect reports whether a node has dialled its own pod without a service, as the kubelet does for its probes.

@@ -66,6 +66,10 @@ func (s *SeenEvidence) askForShare(ctx context.Context, source EvidenceSource) {
 	if s.share.Failed*rarestFailure < s.share.Total {
 		s.intermittentNS = 0
 	}
+	hasPattern := s.share.Client != "" || len(s.share.Nodes)+len(s.share.Servers) > 0
+	if !hasPattern && slices.ContainsFunc(rows, func(r row) bool { return r.Stalled.Count > 0 }) {
+		s.share = finding.Partial{} // the last connections may be stalling already, and would count as successes
+	}
 }
 
 // failingSince returns when connections began to fail or to be denied; 0 if none is.
@@ -140,7 +144,7 @@ func shareOf(all map[sharePath]pathAttempts, sinceNS int64, pod string) (f findi
 		f.Failed += a.failures()
 		f.Total += a.failures() + a.successes()
 		switch {
-		case a.failed.Count > 0 && a.answered.LastNS < min(a.failed.LastNS, sinceNS+lastAnswerSlack), a.stalled > 0 && a.successes() == 0:
+		case a.failed.Count > 0 && a.answered.LastNS < min(a.failed.LastNS, sinceNS+lastAnswerSlack), a.stalled > a.successes():
 			failing = append(failing, p)
 		case a.failures() > 0:
 			complete = false

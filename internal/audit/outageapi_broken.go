@@ -209,7 +209,22 @@ func (b *broken) place() *findingpb.Finding {
 		}
 		place, all = finding.Message(f), dns.Because
 	}
+	if place.Kind == string(finding.Stalls) {
+		place.Nodes = b.crossedNodes()
+	}
 	return place
+}
+
+// crossedNodes returns the nodes of the client and of a failing backend, if they differ.
+func (b *broken) crossedNodes() []string {
+	from := b.why.From.GetNode()
+	for _, backend := range b.why.Evidence.GetBackends() {
+		crosses := from != "" && backend.Node != "" && backend.Node != from
+		if backend.Failing && crosses {
+			return []string{from, backend.Node}
+		}
+	}
+	return nil
 }
 
 // deadNode returns the node whose death has broken the link, or "".

@@ -77,9 +77,9 @@ func (x *examiner) isEarlier(l *varvev1.LinkHistory) bool {
 	return l.Runs[len(l.Runs)-1].LastUnixNs < x.fromNS
 }
 
-// hasNoPods reports whether the client of a link is a workload that has ended.
-func hasNoPods(view fsm.View, client string) bool {
-	return strings.Contains(client, "/") && len(asWorkload(client).Pods(view)) == 0
+// hasNoPods reports whether an end of a link is a workload that has ended.
+func hasNoPods(view fsm.View, end string) bool {
+	return strings.Contains(end, "/") && len(asWorkload(end).Pods(view)) == 0
 }
 
 // note takes the result for a link.

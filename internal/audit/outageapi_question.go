@@ -14,6 +14,7 @@ import (
 	"github.com/varve-net/varve/internal/kit/api/convert"
 	"github.com/varve-net/varve/internal/kit/api/states"
 	"github.com/varve-net/varve/internal/kit/peerref"
+	"github.com/varve-net/varve/internal/kit/workload"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/verdict"
 )
@@ -25,11 +26,11 @@ func (x *examiner) question(ctx context.Context, l *varvev1.LinkHistory, r *varv
 	if err != nil || !hasClient(view, r) {
 		return nil, err
 	}
-	living := func(pod, workload string) string {
+	living := func(pod, owner string) string {
 		if !isGone(view, pod) {
 			return pod
 		}
-		return peerref.OfWorkload(fsm.ParseEndpointRef(workload)).String()
+		return peerref.OfWorkload(fsm.ParseEndpointRef(owner)).String()
 	}
 	protocol := uint8(l.Protocol)
 	req := &varvev1.WhyRequest{
@@ -77,6 +78,9 @@ func isGone(view fsm.View, end string) bool {
 func hasClient(view fsm.View, r *varvev1.FailureRun) bool {
 	if noneFailed := r.Failed+r.Dropped == 0; noneFailed && isGone(view, r.Client) {
 		return false
+	}
+	if r.Silent && !strings.Contains(r.Client, "/") { // nothing shows that it is still there, so its servers must be
+		return !hasNoPods(view, workload.NameOf(r.Server))
 	}
 	if !r.Direct || r.ByLog {
 		return true

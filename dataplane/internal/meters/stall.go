@@ -14,7 +14,7 @@ import (
 func vainResending(m *abi.Meter, side int) (first, last time.Duration, found bool) {
 	first = time.Duration(atomic.LoadUint64(&m.FirstResentNS[side]))
 	last = time.Duration(atomic.LoadUint64(&m.LastResentNS[side]))
-	return first, last, m.Resent[side] >= abi.StallResent && last-first >= abi.StallTime
+	return first, last, m.Resent[side] >= abi.StallResent && last-first >= abi.StallNS
 }
 
 // stalledAt returns the time at which a connection has stalled, or 0.
@@ -25,7 +25,7 @@ func stalledAt(m *abi.Meter, now time.Duration) time.Duration {
 	}
 	for side := range m.Resent {
 		first, last, found := vainResending(m, side)
-		if found && now-last >= abi.StallAnswerTime {
+		if found && now-last >= abi.StallAnswerNS {
 			return first
 		}
 	}
