@@ -84,6 +84,7 @@ func (d *Dataplane) report(e datapath.Event) {
 const (
 	eventOpens     = 1 << 8
 	eventContinues = 1 << 9
+	eventForwarded = 1 << 10
 )
 
 // decodeEvent decodes a record that the programs wrote.
@@ -110,6 +111,7 @@ func eventOf(report *abi.Report) datapath.Event {
 		Endpoint: e.Endpoint, Ifindex: int(e.Ifindex), EtherType: be.Uint16(e.EtherTypeBE[:]), Protocol: e.Protocol, DSCP: uint8(e.DSCP),
 		SrcPort: be.Uint16(e.SrcPortBE[:]), DstPort: be.Uint16(e.DstPortBE[:]), Length: int(e.Length),
 		SrcPeer: e.SrcPeer, DstPeer: e.DstPeer, Row: e.Row, Table: e.Table, Opens: e.DSCP&eventOpens != 0,
+		Forwarded: e.DSCP&eventForwarded != 0,
 		// With a conntrack entry, the reason would be PolicyRevoked.
 		Untracked: e.DSCP&eventContinues != 0 && e.Type == abi.EventDrop && (e.Reason == abi.PolicyDefaultDeny || e.Reason == abi.PolicyDenied),
 	}

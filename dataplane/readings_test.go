@@ -2,6 +2,7 @@ package dataplane
 
 import (
 	"context"
+	"fmt"
 	"io"
 	"net"
 	"net/netip"
@@ -14,6 +15,7 @@ import (
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/bpf/datapath"
 	"github.com/varve-net/varve/internal/testkit/testns"
+	"github.com/varve-net/varve/internal/testkit/testwait"
 	"github.com/varve-net/varve/internal/x/system"
 )
 
@@ -64,11 +66,7 @@ func (r *readings) get(conn net.Conn) carried {
 // await waits until the readings of a connection are as wanted.
 func (r *readings) await(t *testing.T, conn net.Conn, wanted func(carried) bool) carried {
 	t.Helper()
-	for end := time.Now().Add(patience); !wanted(r.get(conn)); time.Sleep(20 * time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatalf("the readings of %s are %+v", conn.LocalAddr(), r.get(conn))
-		}
-	}
+	testwait.True(t, fmt.Sprint("the wanted readings of ", conn.LocalAddr()), func() bool { return wanted(r.get(conn)) })
 	return r.get(conn)
 }
 
@@ -107,11 +105,7 @@ func TestEachPacketIsReadOnce(t *testing.T) {
 
 	shared, err := w.objs.OpenMeters()
 	w.check(err)
-	for end := time.Now().Add(patience); shared.Use.WakeAt.Load() != 0; time.Sleep(20 * time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatal("the reader of an idle node does not sleep")
-		}
-	}
+	testwait.True(t, "the sleep of an idle node's reader", func() bool { return shared.Use.WakeAt.Load() == 0 })
 	w.check(shared.Close())
 	exchange()
 	wantTrips(2)

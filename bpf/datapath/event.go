@@ -22,6 +22,7 @@ type Event struct {
 	DSCP      uint8 // of the IP header (RFC 2474)
 	Opens     bool  // the packet can only be the first of a flow: a SYN without ACK, an INIT or an echo request
 	Untracked bool  // policy has dropped a later packet of a TCP or SCTP connection that has no conntrack entry
+	Forwarded bool  // a client outside has dialled a service at another node, which has chosen Dst as the backend
 	Src, Dst  netip.Addr
 	// SrcPort and DstPort; for ICMP the type and the code.
 	SrcPort, DstPort uint16

@@ -5,17 +5,16 @@ import (
 	"context"
 	"fmt"
 	"net/netip"
-	"slices"
 	"strings"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/flows"
 	"github.com/varve-net/varve/internal/kit/api/convert"
 	"github.com/varve-net/varve/internal/kit/api/states"
 	"github.com/varve-net/varve/internal/kit/peerref"
 	"github.com/varve-net/varve/internal/kit/workload"
-	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/verdict"
 )
 
@@ -53,8 +52,8 @@ func (x *examiner) question(ctx context.Context, l *varvev1.LinkHistory, r *varv
 		}
 	case !hasWorked(l) && !r.Direct:
 		// The server's node does not know what was dialled. If the backend or its port is new, it is a Service that has worked.
-		if ref, port, ok := serviceOf(view, at, protocol); ok {
-			req.To, req.Port = peerref.OfService(ref).String(), convert.PortText(protocol, port)
+		if d := serviceOf(view, at, protocol); d.Service != "" {
+			req.To, req.Port = peerref.OfService(parseService(d.Service)).String(), convert.PortText(protocol, d.Port)
 		}
 	}
 	return req, nil
@@ -113,19 +112,10 @@ func (x *examiner) askAboutName(ctx context.Context, l *varvev1.LinkHistory, req
 	return req, nil
 }
 
-// serviceOf returns the first service with a port that leads to a backend.
-func serviceOf(view fsm.View, backend netip.AddrPort, protocol uint8) (_ fsm.ServiceRef, port uint16, ok bool) {
-	for _, ref := range view.ServicesAt(backend.Addr(), backend.Port(), protocol) {
-		x, _ := view.Service(ref)
-		for list, b := range view.BackendsOf(ref) {
-			for _, target := range list.PortsOf(b) {
-				leads := netip.AddrPortFrom(b.Addr, target.Port) == backend && target.Protocol == protocol
-				i := slices.IndexFunc(x.Set.Ports, func(p *eventpb.ServicePort) bool { return p.Name == target.Name })
-				if leads && i >= 0 && x.Balanced() {
-					return ref, uint16(x.Set.Ports[i].Port), true
-				}
-			}
-		}
+// serviceOf returns the first service with a port that leads to a backend; zero if there is none.
+func serviceOf(view fsm.View, backend netip.AddrPort, protocol uint8) flows.Dialled {
+	for x, port := range view.PortsLeadingTo(backend, protocol) {
+		return flows.Dialled{Service: x.Ref.String(), Port: uint16(port.Port)}
 	}
-	return fsm.ServiceRef{}, 0, false
+	return flows.Dialled{}
 }

@@ -13,6 +13,7 @@ import (
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/flows"
+	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/policy"
 )
 
@@ -25,9 +26,10 @@ const (
 // reader adds up a period of one node's flows.
 type reader struct {
 	fromNS, toNS int64
-	view         fsm.View     // the present
-	store        *flows.Store // knows which requests worked before the period; nil for a record in the archive
-	before       readLinks    // what is left of the time before the period; it is shared, and never changes
+	view         fsm.View                    // the present
+	viewAt       func(log.Revision) fsm.View // returns an empty View if the log lacks that state
+	store        *flows.Store                // knows which requests worked before the period; nil for a record in the archive
+	before       readLinks                   // what is left of the time before the period; it is shared, and never changes
 	links        readLinks
 }
 
@@ -51,6 +53,10 @@ type readLink struct {
 
 func (s *OutageService) read(ctx context.Context, record *flows.NodeRecord) (*varvev1.LinksResponse, error) {
 	r := &reader{fromNS: record.FromNS, toNS: record.ToNS, view: s.States.Log.View()}
+	r.viewAt = func(at log.Revision) fsm.View {
+		view, _ := s.Records.Past.View(ctx, at)
+		return view
+	}
 	record.WithAllReplies()
 	var faults []*varvev1.PathFault
 	if record.Node == s.Records.Node && s.Records.Flows != nil {

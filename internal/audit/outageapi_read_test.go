@@ -11,7 +11,9 @@ import (
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/bpf/abi"
+	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/flows"
+	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/policy"
 )
 
@@ -60,6 +62,13 @@ func (r *tape) lookUp(name string, code uint16) {
 func (r *tape) failing(fromNS int64, faults ...*varvev1.PathFault) []*varvev1.LinkHistory {
 	r.t.Helper()
 	read := reader{view: r.Log.View()}
+	read.viewAt = func(at log.Revision) fsm.View {
+		view, err := r.View(r.t.Context(), at)
+		if err != nil {
+			r.t.Fatal(err)
+		}
+		return view
+	}
 	before, err := checkpoint{}.advance(r.t.Context(), read, r, fromNS)
 	read.fromNS, read.toNS, read.before = fromNS, r.now, before.links
 	if err != nil || read.read(r.t.Context(), r) != nil {
@@ -156,6 +165,22 @@ func TestProbesCountOnlyAfterThePodHasStarted(t *testing.T) {
 	wantNoRun(t, r.failing(0))
 	probe(false)
 	if run := onlyRun(t, r.failing(0)); !run.Direct || run.Failed != 1 {
+		t.Error(run)
+	}
+}
+
+func TestAnotherNodeFallsSilentWithTheServiceOfItsServer(t *testing.T) {
+	r := newTape(t)
+	server, _ := r.Log.View().Endpoint(fsm.ParseEndpointRef("default/db-2"))
+	for i := range r.flows {
+		f := &r.flows[i]
+		f.SrcName, f.SrcIdentity, f.Dialled = "", abi.IdentityRemoteNode, flows.Dialled{}
+		f.Dst, f.Port = server.IPv4, 80
+	}
+	r.now += int64(time.Minute)
+	wantNoRun(t, r.failing(0))
+	r.deleteService("default", "db")
+	if run := onlyRun(t, r.failing(0)); !run.Silent || run.Services[0].Name != "default/db" {
 		t.Error(run)
 	}
 }

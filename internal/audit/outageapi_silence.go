@@ -2,10 +2,13 @@ package audit
 
 import (
 	"cmp"
+	"fmt"
+	"net/netip"
 	"slices"
 	"time"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/flows"
 	"github.com/varve-net/varve/log"
@@ -27,6 +30,7 @@ type usage struct {
 	count           uint64
 	firstNS, lastNS int64
 	client, server  string
+	backend         netip.AddrPort
 	dialled         flows.Dialled
 	revision        log.Revision
 }
@@ -40,14 +44,29 @@ func (u *usage) dueNS() int64 {
 	return u.lastNS + max(minLength, regularAfter*pause)
 }
 
-// hasLostService reports whether the service of the last connection has been deleted since. It may exist again.
-func (u *usage) hasLostService(view fsm.View) bool {
-	x, exists := view.Service(parseService(u.dialled.Service))
-	return u.dialled.Service != "" && u.revision <= view.Revision() && (!exists || x.Created > u.revision)
+// lostService returns the service of a link's last connection if that has been deleted since; else zero. It may exist again.
+func (r *reader) lostService(l *readLink) flows.Dialled {
+	u := &l.use
+	isLost := func(d flows.Dialled) bool {
+		x, exists := r.view.Service(parseService(d.Service))
+		return u.revision <= r.view.Revision() && (!exists || x.Created > u.revision)
+	}
+	dialled := u.dialled
+	// A node records nothing of its own connections to other nodes, and the server's node does not know what it has dialled.
+	if dialled.Service == "" && u.server != "" && l.From == fmt.Sprint(abi.IdentityRemoteNode) {
+		protocol := uint8(l.Protocol)
+		if isLost(serviceOf(r.view, u.backend, protocol)) {
+			dialled = serviceOf(r.viewAt(u.revision), u.backend, protocol)
+		}
+	}
+	if !isLost(dialled) {
+		return flows.Dialled{}
+	}
+	return dialled
 }
 
-// run returns the silence after the last connection.
-func (u *usage) run() *varvev1.FailureRun {
+// run returns the silence after the last connection, which went through a service or none.
+func (u *usage) run(d flows.Dialled) *varvev1.FailureRun {
 	run := &varvev1.FailureRun{
 		FromUnixNs: u.lastNS,
 		LastUnixNs: u.dueNS(),
@@ -56,7 +75,7 @@ func (u *usage) run() *varvev1.FailureRun {
 		Revision:   uint64(u.revision),
 		Silent:     true,
 	}
-	if d := u.dialled; d.Service != "" {
+	if d.Service != "" {
 		run.Services = []*varvev1.DialledService{{Name: d.Service, Port: uint32(d.Port)}}
 	}
 	return run
@@ -66,16 +85,19 @@ func (u *usage) run() *varvev1.FailureRun {
 func (r *reader) addUse(l *readLink, f *flows.Flow) {
 	u, answered := &l.use, f.Replies.Answered
 	wasSilent := u.dueNS() != 0 && u.dueNS() < f.FirstNS && !l.hasFailedSince(u.lastNS)
-	if wasSilent && f.Dialled == u.dialled && u.hasLostService(r.view) {
-		run := u.run()
-		run.RecoveredUnixNs = f.FirstNS
-		addRun(l.LinkHistory, run)
+	if wasSilent && f.Dialled == u.dialled {
+		if lost := r.lostService(l); lost.Service != "" {
+			run := u.run(lost)
+			run.RecoveredUnixNs = f.FirstNS
+			addRun(l.LinkHistory, run)
+		}
 	}
 	u.count += answered.Count
 	u.firstNS = earlier(u.firstNS, min(f.FirstNS, answered.LastNS))
 	if answered.LastNS >= u.lastNS {
 		u.lastNS, u.revision = answered.LastNS, answered.Revision
 		u.client, u.server, u.dialled = cmp.Or(f.SrcName, f.Src.String()), f.DstName, f.Dialled
+		u.backend = netip.AddrPortFrom(f.Dst, f.Port)
 	}
 }
 
@@ -91,10 +113,13 @@ func (r *reader) silence(l *readLink, faults []*varvev1.PathFault) *varvev1.Fail
 		e, exists := r.view.Endpoint(fsm.ParseEndpointRef(u.server))
 		return exists && e.Node == fault.Node && fault.Fault != TooLarge && u.dueNS() > r.toNS-int64(periods[0].length)
 	}
-	if !u.hasLostService(r.view) && !slices.ContainsFunc(faults, cutsServerOff) {
-		return nil
+	if lost := r.lostService(l); lost.Service != "" {
+		return u.run(lost)
 	}
-	return u.run()
+	if slices.ContainsFunc(faults, cutsServerOff) {
+		return u.run(u.dialled)
+	}
+	return nil
 }
 
 // faults returns what this node's probes show, unless the period is over.

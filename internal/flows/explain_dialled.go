@@ -18,6 +18,8 @@ type frontend struct {
 	protocol uint8
 	// mayBeNode says that the address may be that of a node, with a node port.
 	mayBeNode bool
+	// isBackend says that the address is that of the backend, which another node has chosen for a client outside.
+	isBackend bool
 }
 
 // isRefusal reports whether the programs have refused a packet before they chose a backend. Its destination is then
@@ -33,10 +35,13 @@ func isRefusal(e *datapath.Event) bool {
 // dialled returns the Service that the client of an event has asked for. The caller must hold x.mu.
 func (x *Explainer) dialled(e *datapath.Event, tables *projections.Tables) Dialled {
 	f := frontend{at: e.Dialled, protocol: e.Protocol, mayBeNode: true}
-	if !f.at.IsValid() {
-		if !isRefusal(e) || e.Reason == abi.NoService {
-			return Dialled{}
-		}
+	switch {
+	case f.at.IsValid():
+	case e.Forwarded:
+		f.at, f.isBackend = netip.AddrPortFrom(e.Dst, e.DstPort), true
+	case !isRefusal(e) || e.Reason == abi.NoService:
+		return Dialled{}
+	default:
 		f.at = netip.AddrPortFrom(e.Dst, e.DstPort)
 		// The other reasons do not prove that the programs have found a frontend.
 		f.mayBeNode = e.Reason == abi.NoBackend || e.Reason == abi.OutsideRange || isNode(tables, e.Dst)
@@ -62,6 +67,9 @@ func isNode(tables *projections.Tables, a netip.Addr) bool {
 
 // service searches in the same order as frontend_find() in bpf/include/nat/service.h.
 func (f frontend) service(view fsm.View) Dialled {
+	if f.isBackend {
+		return onlyPublicService(view, f.at, f.protocol)
+	}
 	service, port, found := view.ServiceAt(f.at.Addr(), f.at.Port(), f.protocol)
 	if !found && f.mayBeNode {
 		everyNode := netip.IPv6Unspecified()
@@ -74,4 +82,19 @@ func (f frontend) service(view fsm.View) Dialled {
 		return Dialled{}
 	}
 	return Dialled{Service: service.Ref.String(), Port: uint16(port.Port)}
+}
+
+// onlyPublicService returns the Service through which clients outside reach a backend. It is zero if there are several, since the
+// frame does not say which one was dialled.
+func onlyPublicService(view fsm.View, backend netip.AddrPort, protocol uint8) (only Dialled) {
+	for x, port := range view.PortsLeadingTo(backend, protocol) {
+		if port.NodePort == 0 && len(x.LoadBalancerIPs)+len(x.ExternalIPs) == 0 {
+			continue
+		}
+		if only != (Dialled{}) {
+			return Dialled{}
+		}
+		only = Dialled{Service: x.Ref.String(), Port: uint16(port.Port)}
+	}
+	return only
 }

@@ -50,7 +50,7 @@ type Key struct {
 	// Request is the request that a proxy saw. The zero Request means a flow of packets.
 	// The connection of a request is a flow of its own.
 	Request Request
-	// Dialled is zero if the client has dialled Dst itself, and where a node cannot know: at the server's node, and in
+	// Dialled is zero if the client has dialled Dst itself, and where a node cannot know: mostly at the server's node, and in
 	// older records.
 	Dialled Dialled
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/varve-net/varve/internal/flows"
 	"github.com/varve-net/varve/internal/kit/api/apierr"
 	"github.com/varve-net/varve/internal/kit/api/states"
+	"github.com/varve-net/varve/log"
 )
 
 // The code in tableapi*.go implements TableService, which returns flows as rows for SQL engines.
@@ -111,6 +112,12 @@ func sendRows(ctx context.Context, record *flows.NodeRecord, send func(file []by
 
 // period returns the time within all limits of a request.
 func (s *TableService) period(ctx context.Context, req *varvev1.ReadFlowRowsRequest) (*varvev1.FlowPeriod, error) {
+	if err := s.States.AwaitRevision(ctx, "first", log.Revision(req.First)); err != nil {
+		return nil, err
+	}
+	if err := s.States.AwaitRevision(ctx, "last", log.Revision(req.Last)); err != nil {
+		return nil, err
+	}
 	fromNS, toNS := int64(0), int64(math.MaxInt64)
 	for _, limit := range []struct {
 		field, moment string

@@ -851,7 +851,7 @@ type Flow struct {
 	Unanswered       uint64   `protobuf:"varint,24,opt,name=unanswered,proto3" json:"unanswered,omitempty"`
 	DestinationNames []string `protobuf:"bytes,25,rep,name=destination_names,json=destinationNames,proto3" json:"destination_names,omitempty"` // by which the client knew an outside address; empty if they vary
 	// The Service that the client has dialled, "namespace/name", and its own port. Empty: the client has dialled the
-	// destination itself, or this node does not know. The server's node never knows.
+	// destination itself, or this node does not know. The server's node knows only for clients outside.
 	DialledService string `protobuf:"bytes,26,opt,name=dialled_service,json=dialledService,proto3" json:"dialled_service,omitempty"`
 	DialledPort    uint32 `protobuf:"varint,27,opt,name=dialled_port,json=dialledPort,proto3" json:"dialled_port,omitempty"`
 	// What the connections have carried, up to a minute after the first one. Not set: unknown.

@@ -489,12 +489,14 @@ struct event {
 	__u8 protocol;
 	__u8 reason; /* enum reason */
 	__be16 ethertype;
-	__u16 dscp; /* of the IP header, with the two bits below */
+	__u16 dscp; /* of the IP header, with the bits below */
 };
 
 /* Older programs set neither bit, and their events may still be in the ring buffer. */
 #define EVENT_OPENS (1U << 8)	  /* as PKT_OPENS */
 #define EVENT_CONTINUES (1U << 9) /* TCP or SCTP, and not the first packet of a connection */
+
+#define EVENT_FORWARDED (1U << 10) /* another node has chosen the destination as a backend */
 
 /* The address and port of a service, as its client has dialled them. */
 struct dialled {

@@ -118,6 +118,8 @@ static __always_inline void describe(struct report *r, struct __sk_buff *skb,
 		e->dscp |= EVENT_OPENS;
 	else if (p->tcp)
 		e->dscp |= EVENT_CONTINUES;
+	if (client && (skb->mark & MARK_MASK) == MARK_CLIENT)
+		e->dscp |= EVENT_FORWARDED;
 }
 
 __noinline int emit(struct __sk_buff *skb, const struct packet *p, const struct trace *t,

@@ -152,6 +152,14 @@ __noinline enum result serve_direct(struct __sk_buff *skb, const struct packet *
 	return send_to_container(skb, cfg, to, ifindex, MARK_SERVED);
 }
 
+/* Reports whether p opens a connection for which open_told() has found no backend. */
+static __always_inline bool is_refused_here(struct packet *p)
+{
+	const struct ct_value *ct = nat_may_open(p) ? nat_entering(p, NAT_IN) : 0;
+
+	return ct && ct->set == NAT_NOBODY;
+}
+
 /*
  * Handles the packet of a client that another node has forwarded. The sender of the frame was
  * checked. backend is only room, because the stack is nearly full. Global, so verified only once.
@@ -165,6 +173,8 @@ __noinline enum result enter_direct(struct __sk_buff *skb, struct packet *p, __u
 	if (!p || !backend)
 		return DROP_UNREACHABLE;
 	reason = accept_direct(skb, p, backend) ?: open_told(skb, p, backend, vni);
+	if (!reason && is_refused_here(p))
+		report_refusal(skb, p, REASON_NO_BACKEND);
 	if (!reason && nat_enter(skb, p, nat_entering(p, NAT_IN)))
 		reason = REASON_MALFORMED;
 	if (reason == REASON_STALE)
