@@ -85,7 +85,10 @@ func describePins(t *testing.T) map[string]string {
 		all["sockets/"+h.name] = "link"
 	}
 	known := knownPins()
-	for i, load := range []func() (*ebpf.CollectionSpec, error){loadEndpoint, loadUplink, loadSocket, loadSockops, loadListener, loadProbe, loadNetfilter} {
+	loaders := []func() (*ebpf.CollectionSpec, error){
+		loadEndpoint, loadUplink, loadSocket, loadSockops, loadListener, loadProbe, loadNetfilter,
+	}
+	for i, load := range loaders {
 		spec, err := load()
 		if err != nil {
 			t.Fatal(err)

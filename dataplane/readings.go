@@ -39,7 +39,14 @@ func (d *Dataplane) Readings(ctx context.Context, fn func(datapath.Reading)) (er
 	reader := meters.NewReader(shared.All, shared.Use, func(r meters.Reading) {
 		opening := eventOf(r.Opening)
 		if !d.interfaces.IsReversedFlow(&opening) {
-			fn(datapath.Reading{Opening: opening, Sent: r.Sent, Received: r.Received, SinceBoot: r.At, StalledAt: r.StalledAt})
+			fn(datapath.Reading{
+				Opening:   opening,
+				Sent:      r.Sent,
+				Received:  r.Received,
+				SinceBoot: r.At,
+				StalledAt: r.StalledAt,
+				Resumed:   r.Resumed,
+			})
 		}
 	})
 	var warned time.Time

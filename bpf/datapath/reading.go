@@ -17,4 +17,6 @@ type Reading struct {
 	SinceBoot time.Duration
 	// StalledAt is the time on that clock at which the connection has stalled. Only one of its readings has it; else it is 0.
 	StalledAt time.Duration
+	// Resumed says that the connection works again after its stall.
+	Resumed bool
 }

@@ -53,6 +53,7 @@ func (r *ConnectionReader) Own(ctx context.Context, q EvidenceQuery) (*EvidenceR
 	c := NewCollector(q)
 	c.Record.Node = r.Node
 	_, c.Record.BeginsNS = r.Records.Begins()
+	c.Record.LastFaults = r.lastFaults(q.FromNS)
 	if q.ToNS != 0 || r.Waiter == nil {
 		return &c.Record, r.read(ctx, c, q)
 	}
@@ -136,4 +137,19 @@ func (r *ConnectionReader) unreached() (nodes []string) {
 		}
 	}
 	return nodes
+}
+
+// lastFaults returns the last fault of each path, unless it has ended before a time.
+func (r *ConnectionReader) lastFaults(sinceNS int64) (all []PathFault) {
+	if r.Reached == nil {
+		return nil
+	}
+	for _, n := range r.Reached() {
+		if n.LastFault != "" && n.LastFaultUntilUnixNs >= sinceNS {
+			fault := PathFault{Node: n.Node, Fault: n.LastFault, MTU: n.Mtu}
+			fault.FromNS, fault.UntilNS = n.LastFaultFromUnixNs, n.LastFaultUntilUnixNs
+			all = append(all, fault)
+		}
+	}
+	return all
 }

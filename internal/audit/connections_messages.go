@@ -78,9 +78,7 @@ func responseOf(r *EvidenceRecord) *varvev1.ConnectionsResponse {
 	}
 	out := &varvev1.ConnectionsResponse{RecordedFromUnixNs: r.BeginsNS, Truncated: r.Truncated, Unreached: r.Unreached}
 	out.LookupUnixNs, out.Rcode = r.LookupNS, uint32(r.RCode)
-	for _, f := range r.Faults {
-		out.Faults = append(out.Faults, &varvev1.PathFault{Node: f.Node, Fault: f.Fault, Mtu: f.MTU})
-	}
+	out.Faults, out.LastFaults = faultMessages(r.Faults), faultMessages(r.LastFaults)
 	for _, g := range r.Gaps {
 		out.Gaps = append(out.Gaps, flows.GapProto(g))
 	}
@@ -115,7 +113,7 @@ func recordOf(node string, resp *varvev1.ConnectionsResponse) *EvidenceRecord {
 	}
 	r := &EvidenceRecord{Node: node, BeginsNS: resp.RecordedFromUnixNs, Truncated: resp.Truncated, Unreached: resp.Unreached}
 	r.LookupNS, r.RCode = resp.LookupUnixNs, uint16(resp.Rcode)
-	r.Faults = faultsOf(resp.Faults)
+	r.Faults, r.LastFaults = faultsOf(resp.Faults), faultsOf(resp.LastFaults)
 	for _, g := range resp.Gaps {
 		r.Gaps = append(r.Gaps, flows.Gap{FromNS: g.FromUnixNs, ToNS: g.ToUnixNs, Stopped: g.Stopped})
 	}
@@ -149,7 +147,14 @@ func recordOf(node string, resp *varvev1.ConnectionsResponse) *EvidenceRecord {
 
 func faultsOf(faults []*varvev1.PathFault) (all []PathFault) {
 	for _, f := range faults {
-		all = append(all, PathFault{Node: f.Node, Fault: f.Fault, MTU: f.Mtu})
+		all = append(all, PathFault{Node: f.Node, Fault: f.Fault, MTU: f.Mtu, FromNS: f.FromUnixNs, UntilNS: f.UntilUnixNs})
+	}
+	return all
+}
+
+func faultMessages(faults []PathFault) (all []*varvev1.PathFault) {
+	for _, f := range faults {
+		all = append(all, &varvev1.PathFault{Node: f.Node, Fault: f.Fault, Mtu: f.MTU, FromUnixNs: f.FromNS, UntilUnixNs: f.UntilNS})
 	}
 	return all
 }

@@ -110,7 +110,7 @@ func (s *SeenEvidence) failureOf(rows []row) failure {
 	h := historyOf(rows, cmp.Or(f.endpoint, new(fsm.Endpoint)).Node)
 	for _, r := range rows {
 		if r.Own || s.intermittentNS != 0 { // a server also waits in vain for a client that is gone
-			consider(Stalled, r.Stalled, h.worked, r.node)
+			consider(Stalled, r.Stalled, max(h.worked, r.Answered.LastNS), r.node)
 		}
 		if r.AtServer {
 			continue
@@ -177,8 +177,11 @@ func (s *SeenEvidence) hasClient(node string) bool {
 
 // isUnexpected reports whether the verdict, which allows the connection, does not explain the last drop of a row.
 func (s *SeenEvidence) isUnexpected(r row) bool {
-	if !r.Reason.ByPolicy() {
+	if !LogKnows(r.Reason) {
 		return true
+	}
+	if !r.Reason.ByPolicy() { // the refusal is at the service's address, and the later answers are at its backends
+		return r.Dropped.LastNS > max(s.q.SinceNS+enforceTime, s.Worked().LastNS-minLength)
 	}
 	checksRequests := func(a *verdict.Answer) bool {
 		return a.Egress.Requests != nil || a.Ingress.Requests != nil || a.Egress.DNSRules != nil
@@ -278,6 +281,24 @@ func (s *SeenEvidence) probeFault(a, b string) (none finding.PathFault, _ bool) 
 		}
 		if slices.Contains(r.Unreached, ends[1]) {
 			return finding.PathFault{Kind: finding.NodesApart, Nodes: []string{a, b}}, true
+		}
+	}
+	return none, false
+}
+
+// faultDuring returns what the probes have said of the path to a server, around the time of its last failure.
+func (s *SeenEvidence) faultDuring(f failure) (none finding.PathFault, _ bool) {
+	const slack = int64(15 * time.Second) // a healthy path is probed every ten seconds
+	if f.endpoint == nil {
+		return none, false
+	}
+	for _, client := range s.clientNodes() {
+		for _, fault := range cmp.Or(s.probes[client], new(EvidenceRecord)).LastFaults {
+			atThatTime := f.last.LastNS > fault.FromNS-slack && f.last.LastNS < fault.UntilNS+slack
+			explains := fault.Fault != TooLarge || f.finding == Stalled
+			if fault.Node == f.endpoint.Node && atThatTime && explains {
+				return finding.PathFault{Kind: faultKinds[fault.Fault], Nodes: []string{client, fault.Node}, Bytes: uint64(fault.MTU)}, true
+			}
 		}
 	}
 	return none, false

@@ -327,7 +327,8 @@ func (s *SeenEvidence) FailingElsewhere(ports ...uint16) (all []*EvidenceGroup) 
 	worked := s.Worked().LastNS
 	for _, r := range s.rows {
 		failed := max(r.Refused.LastNS, r.Unanswered.LastNS, r.Dropped.LastNS)
-		if r.role == roleOther && !r.Direct && slices.Contains(ports, r.Server.Port()) && failed > max(worked, r.Answered.LastNS) {
+		isElsewhere := r.role == roleOther && !r.Direct
+		if isElsewhere && slices.Contains(ports, r.Server.Port()) && failed > max(worked, r.Answered.LastNS) {
 			all = append(all, r.EvidenceGroup)
 		}
 	}

@@ -50,12 +50,15 @@ type EvidenceRecord struct {
 	RCode    uint16
 	// Faults are the paths to the nodes in Query.Probe on which probes were lost.
 	Faults []PathFault
+	// LastFaults has the last fault of each path from the node. It may be over.
+	LastFaults []PathFault
 }
 
 // PathFault says that the probes of another node are lost. [varvev1.PathFault] explains the fields.
 type PathFault struct {
-	Node, Fault string
-	MTU         uint32
+	Node, Fault     string
+	MTU             uint32
+	FromNS, UntilNS int64
 }
 
 // EvidenceKey is equal for the connections of a Group. [varvev1.ConnectionGroup] explains the fields.

@@ -13,6 +13,7 @@ import (
 	"github.com/varve-net/varve/fsm/recorded"
 	"github.com/varve-net/varve/internal/flows"
 	"github.com/varve-net/varve/internal/kit/workload"
+	"github.com/varve-net/varve/policy"
 	"github.com/varve-net/varve/verdict"
 	"github.com/varve-net/varve/verdict/finding"
 )
@@ -157,10 +158,7 @@ func (s *SeenEvidence) explain(f failure) (EvidenceFinding, finding.Finding) {
 	case !isOutside && s.q.View.Condition(f.endpoint.Node).Dead:
 		return Unreachable, finding.Loss{Kind: finding.NodeDead, Server: server, Port: port, Nodes: []string{f.endpoint.Node}}
 	case f.finding == Stalled:
-		if fault, ok := s.brokenPath(); ok {
-			return findingOf(fault), fault
-		}
-		return Stalled, about(finding.Stalls)
+		return s.explainStall(f)
 	case s.isLost(f):
 		return s.explainLoss(f)
 	case s.isStranger(f):
@@ -179,6 +177,22 @@ func (s *SeenEvidence) explain(f failure) (EvidenceFinding, finding.Finding) {
 	return Unanswered, about(finding.MuteServer)
 }
 
+// explainStall explains a connection that has worked, and then hangs.
+func (s *SeenEvidence) explainStall(f failure) (EvidenceFinding, finding.Finding) {
+	if fault, ok := s.brokenPath(); ok {
+		return findingOf(fault), fault
+	}
+	if fault, ok := s.faultDuring(f); ok {
+		return findingOf(fault), fault
+	}
+	stall := finding.ServerFault{Kind: finding.Stalls}
+	stall.Server, stall.Port = serverAndPort(f.server.pod, f.at)
+	if s.q.Answer.Protocol == policy.ProtoUDP {
+		stall.Kind = finding.StopsReplying
+	}
+	return Stalled, stall
+}
+
 // explainLoss explains a connection between two nodes that only the client's node has seen fail. Only lost probes prove
 // that the network is at fault: a record may lack a connection for many reasons.
 func (s *SeenEvidence) explainLoss(f failure) (EvidenceFinding, finding.Finding) {
@@ -189,6 +203,9 @@ func (s *SeenEvidence) explainLoss(f failure) (EvidenceFinding, finding.Finding)
 		return Dropped, lost
 	}
 	if fault, ok := s.probeFault(f.node, f.endpoint.Node); ok {
+		return findingOf(fault), fault
+	}
+	if fault, ok := s.faultDuring(f); ok {
 		return findingOf(fault), fault
 	}
 	return Unanswered, lost

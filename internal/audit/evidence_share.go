@@ -126,7 +126,8 @@ func (s *SeenEvidence) attemptsByPath(rows []row, fromNS int64) map[sharePath]pa
 // chargeStalls gives the stalls that a server's node has seen to a path from another node.
 func chargeStalls(all map[sharePath]pathAttempts, rows []row, atServer row, count uint64) {
 	for _, r := range rows {
-		if !r.AtServer && r.node != atServer.node && r.Own == atServer.Own && r.Server == atServer.Server {
+		sameEnds := r.Own == atServer.Own && r.Server == atServer.Server
+		if sameEnds && !r.AtServer && r.node != atServer.node {
 			p := sharePath{r.node, r.Own, serverAt(r.Pod, r.Server)}
 			a := all[p]
 			a.stalled += count

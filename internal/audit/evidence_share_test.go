@@ -3,6 +3,7 @@ package audit
 import (
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/internal/flows"
@@ -122,4 +123,24 @@ func TestTheKubeletIsNoClientOfAService(t *testing.T) {
 	r.expect("node:one service:api 80", None, false)
 	probe.Dialled = flows.Dialled{Service: "default/api", Port: 80}
 	r.expect("node:one service:api 80", Refused, true)
+}
+
+func TestARepairedPathStillExplainsItsFailures(t *testing.T) {
+	r := workingAPI(t)
+	r.connect(client, api2, 8080, lost)
+	r.lastFaults = []PathFault{{Node: "two", Fault: Blocked, FromNS: r.now - int64(time.Hour), UntilNS: r.now - int64(time.Minute)}}
+	r.expect(clientToAPI, Unanswered, true, "It is not known whether it has arrived")
+	r.lastFaults[0].UntilNS = r.now
+	r.expect(clientToAPI, Unreachable, true, "Probably a firewall drops the tunnel")
+}
+
+func TestARefusalAtTheServiceEndsWithAnswersOfItsBackends(t *testing.T) {
+	r := workingAPI(t)
+	r.connect(client, "10.96.0.60", 80, dropped)
+	r.flows["one"][len(r.flows["one"])-1].Reason = abi.NoBackend
+	r.expect(clientToAPI, Dropped, true, "no backend on this node")
+	for range 6 {
+		r.connect(client, api1, 8080, answered)
+	}
+	r.expect(clientToAPI, Answered, false)
 }

@@ -20,10 +20,10 @@ import (
 // withFlows is a log with the flow records of its nodes.
 type withFlows struct {
 	*memory
-	flows     map[string][]flows.Flow
-	silent    string
-	unreached map[string][]string
-	faults    []PathFault // that node one finds
+	flows              map[string][]flows.Flow
+	silent             string
+	unreached          map[string][]string
+	faults, lastFaults []PathFault // that node one finds
 }
 
 func newRecorded(t *testing.T) *withFlows {
@@ -81,6 +81,9 @@ func (r *withFlows) source(_ context.Context, q EvidenceQuery) (all []*EvidenceR
 	for _, node := range []string{"one", "two"} {
 		c := NewCollector(q)
 		c.Record.Node, c.Record.Unreached = node, r.unreached[node]
+		if node == "one" {
+			c.Record.LastFaults = r.lastFaults
+		}
 		if node == "one" && slices.Contains(q.Probe, node) {
 			c.Record.Faults = r.faults
 		}

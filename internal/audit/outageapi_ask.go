@@ -33,6 +33,11 @@ func (x *examiner) explain(ctx context.Context, l *varvev1.LinkHistory, r *varve
 		if err != nil {
 			return nil, err
 		}
+		if isLookup(l) && b != nil && b.cause == nil {
+			if mended, err := x.beforeRepair(ctx, l, r); mended != nil || err != nil {
+				return mended, err
+			}
+		}
 		// A port that never worked may have been that of a service until a repair.
 		if b != nil && (b.workedBefore(l, l.Runs[0]) || b.why.Revision == r.Revision) {
 			b.Open = true
@@ -42,12 +47,45 @@ func (x *examiner) explain(ctx context.Context, l *varvev1.LinkHistory, r *varve
 	if r.Silent && r.RecoveredUnixNs == 0 { // nothing shows that the client still needed it
 		return nil, nil
 	}
+	return x.explainEnded(ctx, l, r)
+}
+
+// explainEnded asks about the last failure of a run that is over.
+func (x *examiner) explainEnded(ctx context.Context, l *varvev1.LinkHistory, r *varvev1.FailureRun) (*broken, error) {
+	if !r.ByLog && !r.Silent && waitsLong(r) {
+		b, err := x.ask(ctx, l, r, r.RecoveredUnixNs-clockSlack)
+		if err != nil {
+			return nil, err
+		}
+		if b != nil && !isDenied(b.why) {
+			b.UntilUnixNs, b.untilMended = r.RecoveredUnixNs, true
+			return b, nil
+		}
+	}
 	atNS := r.LastUnixNs
 	if r.ByLog { // the log may have had the repair a moment before the last drop
 		atNS = max(r.FromUnixNs, r.LastUnixNs-outageClockSlack)
 	}
 	b, err := x.ask(ctx, l, r, atNS)
+	lacksCause := err == nil && (b == nil || b.cause == nil)
+	mayLinger := (r.ByLog || isLookup(l)) && atNS > r.FromUnixNs
+	if lacksCause && mayLinger {
+		if mended, err := x.beforeRepair(ctx, l, r); mended != nil || err != nil {
+			return mended, err
+		}
+	}
 	if b == nil {
+		return nil, err
+	}
+	b.UntilUnixNs, err = x.endOf(ctx, b, r)
+	return b, err
+}
+
+// beforeRepair returns the link of a run whose cause was undone shortly before its last failure, or nil. A DNS server keeps a
+// negative response for some time, and another CNI is slow to follow a change.
+func (x *examiner) beforeRepair(ctx context.Context, l *varvev1.LinkHistory, r *varvev1.FailureRun) (*broken, error) {
+	b, err := x.ask(ctx, l, r, max(r.FromUnixNs, r.LastUnixNs-longestLinger))
+	if b == nil || b.cause == nil || !isDenied(b.why) {
 		return nil, err
 	}
 	b.UntilUnixNs, err = x.endOf(ctx, b, r)
@@ -74,7 +112,8 @@ func (x *examiner) ask(ctx context.Context, l *varvev1.LinkHistory, r *varvev1.F
 		return b, nil
 	}
 	why, err := x.Why(ctx, req, atNS)
-	if err == nil && onlyProbesKnow(why, r) && x.present && atNS == x.untilNS {
+	isNow := x.present && atNS == x.untilNS
+	if err == nil && isNow && onlyProbesKnow(why, r) {
 		why, err = x.Why(ctx, req, 0)
 	}
 	if errors.Is(err, past.ErrAbsent) {
@@ -102,7 +141,8 @@ func (x *examiner) ask(ctx context.Context, l *varvev1.LinkHistory, r *varvev1.F
 // onlyProbesKnow reports whether an answer without probes may lack the reason.
 func onlyProbesKnow(why *varvev1.WhyResponse, r *varvev1.FailureRun) bool {
 	all := finding.Decode(why.Findings...)
-	return finding.Has(all, finding.Lost) || finding.Has(all, finding.Stalls) || (r.Silent && !isDenied(why))
+	onlySilent := r.Silent && !isDenied(why)
+	return onlySilent || finding.Has(all, finding.Lost) || finding.Has(all, finding.Stalls, finding.StopsReplying)
 }
 
 // follow returns a link that the log alone shows to have a known cause, or nil. So a large outage takes little time.

@@ -28,6 +28,8 @@ type broken struct {
 	follows     bool                   // why lacks evidence; another link with the same cause has it
 	uninspected bool                   // see [examiner.wasUninspected]
 	others      []*varvev1.BrokenLink  // see [broken.links]
+	stalls      bool                   // a connection has hung
+	untilMended bool                   // it has failed until a connection worked again, also when its client did not try
 	replaced    bool                   // see [examiner.missesSuccessor]
 }
 
@@ -81,6 +83,7 @@ func dialledEnd(l *varvev1.LinkHistory, x *varvev1.DialledService) (to, port str
 // count takes the runs of the link since it broke.
 func (b *broken) count(l *varvev1.LinkHistory, runs []*varvev1.FailureRun) {
 	b.Attempts = attemptsOf(runs)
+	b.stalls = slices.ContainsFunc(runs, hasStalls)
 	for _, r := range runs {
 		for _, x := range r.Services {
 			if to, port := dialledEnd(l, x); to != b.To || port != b.Port {
@@ -94,7 +97,8 @@ func (b *broken) count(l *varvev1.LinkHistory, runs []*varvev1.FailureRun) {
 // links returns the link, and one for each further service through which the client has failed at the same backends.
 func (b *broken) links() []*varvev1.BrokenLink {
 	for _, l := range b.others {
-		l.Open, l.SinceUnixNs, l.LastUnixNs, l.UntilUnixNs = b.Open, b.SinceUnixNs, b.LastUnixNs, b.UntilUnixNs
+		l.Open, l.LastUnixNs = b.Open, b.LastUnixNs
+		l.SinceUnixNs, l.UntilUnixNs = b.SinceUnixNs, b.UntilUnixNs
 		b.Attempts -= min(l.Attempts, b.Attempts)
 	}
 	return append([]*varvev1.BrokenLink{b.BrokenLink}, b.others...)
@@ -102,7 +106,8 @@ func (b *broken) links() []*varvev1.BrokenLink {
 
 // explainsSilence reports whether the client would fail without a flow, or its node has lost the server's.
 func (b *broken) explainsSilence() bool {
-	return b.why.Reason == string(verdict.ResultNoService) || b.why.Evidence.GetFinding() == string(Unreachable)
+	lostService := b.why.Reason == string(verdict.ResultNoService) || b.why.Reason == string(verdict.ResultNoBackend)
+	return lostService || b.why.Evidence.GetFinding() == string(Unreachable)
 }
 
 // since returns when the link broke; 0 if the answer does not know.
@@ -158,8 +163,11 @@ func (b *broken) lasts(l *varvev1.LinkHistory, untilNS int64) bool {
 		return true
 	case b.Open && l.LastAnsweredUnixNs < b.LastUnixNs:
 		length = untilNS - b.SinceUnixNs
+	case b.untilMended:
+		length = b.UntilUnixNs - b.SinceUnixNs
 	}
-	return length >= minLength && (b.Attempts >= minAttempts || isDenied(b.why))
+	isNoChance := b.Attempts >= minAttempts || b.stalls || isDenied(b.why)
+	return length >= minLength && isNoChance
 }
 
 // kind returns [varvev1.Outage.Kind].
@@ -209,22 +217,7 @@ func (b *broken) place() *findingpb.Finding {
 		}
 		place, all = finding.Message(f), dns.Because
 	}
-	if place.Kind == string(finding.Stalls) {
-		place.Nodes = b.crossedNodes()
-	}
 	return place
-}
-
-// crossedNodes returns the nodes of the client and of a failing backend, if they differ.
-func (b *broken) crossedNodes() []string {
-	from := b.why.From.GetNode()
-	for _, backend := range b.why.Evidence.GetBackends() {
-		crosses := from != "" && backend.Node != "" && backend.Node != from
-		if backend.Failing && crosses {
-			return []string{from, backend.Node}
-		}
-	}
-	return nil
 }
 
 // deadNode returns the node whose death has broken the link, or "".
@@ -257,8 +250,8 @@ func (b *broken) causeKey(suspects map[string]int) string {
 		return "at " + cmp.Or(workload.NameOf(cmp.Or(place.Server, place.Subject)), b.To)
 	}
 	node := slices.MaxFunc(place.Nodes, func(a, b string) int { return cmp.Or(cmp.Compare(suspects[a], suspects[b]), cmp.Compare(a, b)) })
-	if place.Kind == string(finding.NodeFirewall) {
-		return "firewall of " + node
+	if b.why.Evidence.GetFinding() == string(Dropped) {
+		return place.Reason + " at " + node
 	}
 	return "node " + node
 }

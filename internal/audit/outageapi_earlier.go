@@ -70,9 +70,14 @@ func (c checkpoint) advance(ctx context.Context, r reader, record flows.Recordin
 	}
 	next := checkpoint{ns, readLinks{}}
 	maps.Copy(next.links, c.links)
+	for key, l := range c.links {
+		if l.unmended != nil {
+			r.find(key) // it may have become too old
+		}
+	}
 	for key, l := range r.links {
 		l.unmended, l.Runs = l.lastRun(), nil
-		if l.unmended != nil && !mayLast(l.LinkHistory, l.unmended) {
+		if l.unmended != nil && !mayLast(l.LinkHistory, l.unmended, ns) {
 			l.unmended = nil
 		}
 		next.links[key] = l
@@ -81,11 +86,13 @@ func (c checkpoint) advance(ctx context.Context, r reader, record flows.Recordin
 	return next, nil
 }
 
-// mayLast reports whether a link has had no answer after a run, and the run is no scanner's.
-func mayLast(l *varvev1.LinkHistory, run *varvev1.FailureRun) bool {
+// mayLast reports whether a run is no scanner's, and may go on at a time. Answers end it, unless it may be a partial failure.
+func mayLast(l *varvev1.LinkHistory, run *varvev1.FailureRun, ns int64) bool {
 	withRun := &varvev1.LinkHistory{AllowedUnixNs: l.AllowedUnixNs, FirstAnsweredUnixNs: l.FirstAnsweredUnixNs}
 	withRun.Runs = append(withRun.Runs, run)
-	return l.LastAnsweredUnixNs < run.LastUnixNs && (hasWorked(withRun) || len(run.Services) > 0)
+	wasInUse := hasWorked(withRun) || len(run.Services) > 0 || hasStalls(run)
+	mayBePartial := !run.Silent && run.LastUnixNs > ns-longestRemission
+	return wasInUse && (l.LastAnsweredUnixNs < run.LastUnixNs || mayBePartial)
 }
 
 // expire removes the links that have never passed, those without flows for a day, and then the oldest if there are too many.

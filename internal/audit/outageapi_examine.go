@@ -22,6 +22,8 @@ const (
 	monitorLag  = int64(2 * time.Minute)
 	// outageClockSlack is how far the time of a flow may be from that of the event behind it.
 	outageClockSlack = int64(time.Second)
+	// longestLinger is how long after its repair a cause may still make connections fail.
+	longestLinger = int64(40 * time.Second)
 	// maxExamined limits the links of one answer, and maxGuessed those of one client that have only failed in the period.
 	maxExamined = 1024
 	maxGuessed  = 16
@@ -56,8 +58,9 @@ func (x *examiner) examineAll(ctx context.Context, failing []*varvev1.LinkHistor
 			guessed[l.From]++
 		}
 		tooMany := !hasWorked(l) && guessed[l.From] > maxGuessed
+		mayNotLast := tooMany || x.newSinceNS != 0 || hasNoPods(view, l.From)
 		switch {
-		case x.isEarlier(l) && (tooMany || x.newSinceNS != 0 || hasNoPods(view, l.From)):
+		case x.isEarlier(l) && mayNotLast:
 		case tooMany:
 			x.note(nil, false, nil)
 		case !slices.ContainsFunc(l.Runs, func(r *varvev1.FailureRun) bool { return x.mayBeOutage(l, r) }):
@@ -101,7 +104,14 @@ func (x *examiner) note(found []*broken, worked bool, err error) {
 func (x *examiner) mayBeOutage(l *varvev1.LinkHistory, r *varvev1.FailureRun) bool {
 	first := slices.IndexFunc(l.Runs, func(other *varvev1.FailureRun) bool { return other.Server == r.Server || len(r.Services) > 0 })
 	isLast := r == l.Runs[len(l.Runs)-1] && l.LastAnsweredUnixNs < r.LastUnixNs
-	return r.ByLog || r.Silent || isLast || r.LastUnixNs-l.Runs[first].FromUnixNs >= minLength
+	isLong := isLast || waitsLong(r) || r.LastUnixNs-l.Runs[first].FromUnixNs >= minLength
+	return r.ByLog || r.Silent || isLong
+}
+
+// waitsLong reports whether a run is more than one lost connection, and the next answer has come only much later.
+func waitsLong(r *varvev1.FailureRun) bool {
+	isMore := attemptsIn(r) >= minAttempts || hasStalls(r)
+	return isMore && r.RecoveredUnixNs-r.LastUnixNs >= shortPause && r.RecoveredUnixNs-r.FromUnixNs >= minLength
 }
 
 // examine returns the outages of a link, the newest first. worked says whether it has ever been known to work.
@@ -120,7 +130,8 @@ func (x *examiner) examine(ctx context.Context, l *varvev1.LinkHistory) (found [
 		first := slices.IndexFunc(runs, func(r *varvev1.FailureRun) bool { return r.LastUnixNs >= b.SinceUnixNs-outageClockSlack })
 		b.count(l, runs[first:])
 		worked = worked || (b.used.GetWorkedUnixNs() != 0 && l.Request == "")
-		if b.workedBefore(l, runs[first]) && b.lasts(l, x.untilNS) && b.SinceUnixNs >= x.newSinceNS {
+		isWanted := b.SinceUnixNs >= x.newSinceNS && (b.Open || b.UntilUnixNs >= x.fromNS)
+		if isWanted && b.workedBefore(l, runs[first]) && b.lasts(l, x.untilNS) {
 			found, worked = append(found, b), true
 		}
 		runs = runs[:first]

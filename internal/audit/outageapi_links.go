@@ -76,7 +76,11 @@ func attemptsOf(runs []*varvev1.FailureRun) (sum uint64) {
 	return sum
 }
 
-func attemptsIn(r *varvev1.FailureRun) uint64 { return max(r.Dropped, r.Failed+r.Stalled) }
+func attemptsIn(r *varvev1.FailureRun) uint64 {
+	return max(r.Dropped, r.Failed+max(r.Stalled, r.StalledAtServer))
+}
+
+func hasStalls(r *varvev1.FailureRun) bool { return r.Stalled+r.StalledAtServer > 0 }
 
 // addRun adds failures that are not older than the link's last run.
 func addRun(l *varvev1.LinkHistory, r *varvev1.FailureRun) {
@@ -116,7 +120,7 @@ func join(a, b *varvev1.FailureRun) *varvev1.FailureRun {
 	}
 	a.FromUnixNs, a.LastUnixNs = min(a.FromUnixNs, b.FromUnixNs), max(a.LastUnixNs, b.LastUnixNs)
 	a.Dropped, a.Failed = a.Dropped+b.Dropped, a.Failed+b.Failed
-	a.Stalled += b.Stalled
+	a.Stalled, a.StalledAtServer = a.Stalled+b.Stalled, a.StalledAtServer+b.StalledAtServer
 	a.ByLog, a.Direct, a.Silent = a.ByLog || b.ByLog, a.Direct && b.Direct, a.Silent && b.Silent
 	a.SeveralClients = a.SeveralClients || b.SeveralClients || a.Client != b.Client
 	a.RecoveredUnixNs = max(a.RecoveredUnixNs, b.RecoveredUnixNs)

@@ -56,7 +56,8 @@ func (r *reader) addLookup(f *flows.Flow) {
 	}
 	run := &varvev1.FailureRun{FromUnixNs: min(f.FirstNS, answered.LastNS), LastUnixNs: answered.LastNS, Failed: answered.Count}
 	if r.sample(f, run) {
-		run.Name, run.Server, run.Address, run.Services = key.To, "", "", nil
+		run.Name, run.Services = key.To, nil
+		run.Server, run.Address = "", "" // those of the DNS server
 		addRun(l.LinkHistory, run)
 	}
 }

@@ -134,7 +134,8 @@ func (x *examiner) stalled(b *broken) (all []*varvev1.StalledLink) {
 	if strings.HasPrefix(b.Port, "53/") {
 		for _, l := range x.all {
 			isSilent := l.LastAnsweredUnixNs != 0 && l.LastAnsweredUnixNs < sinceNS
-			if l.From == b.From && !isLookup(l) && isSilent && strings.Contains(l.To, "/") {
+			toWorkload := !isLookup(l) && strings.Contains(l.To, "/")
+			if l.From == b.From && isSilent && toWorkload {
 				all = append(all, &varvev1.StalledLink{To: l.To, Port: convert.PortText(uint8(l.Protocol), uint16(l.Port))})
 			}
 		}

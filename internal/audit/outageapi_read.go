@@ -44,7 +44,7 @@ type readLinks map[readKey]*readLink
 type readLink struct {
 	*varvev1.LinkHistory
 	lastNS int64 // of any flow
-	// unmended is the last run before the period, if the link had no answer between them.
+	// unmended is the last run before the period, if it may last.
 	unmended *varvev1.FailureRun
 	use      usage
 	// probed has the pods that have answered their own node, by address.
@@ -54,18 +54,21 @@ type readLink struct {
 func (s *OutageService) read(ctx context.Context, record *flows.NodeRecord) (*varvev1.LinksResponse, error) {
 	r := &reader{fromNS: record.FromNS, toNS: record.ToNS, view: s.States.Log.View()}
 	r.viewAt = func(at log.Revision) fsm.View {
-		view, _ := s.Records.Past.View(ctx, at)
+		view, err := s.Records.Past.View(ctx, at)
+		if err != nil {
+			return fsm.View{}
+		}
 		return view
 	}
 	record.WithAllReplies()
 	var faults []*varvev1.PathFault
 	if record.Node == s.Records.Node && s.Records.Flows != nil {
 		r.store = s.Records.Flows
-		var err error
-		if r.before, err = s.earlier.until(ctx, *r, record, s.Records); err != nil {
+		before, err := s.earlier.until(ctx, *r, record, s.Records)
+		if err != nil {
 			return nil, err
 		}
-		faults = s.faults(record)
+		r.before, faults = before, s.faults(record)
 	}
 	if err := r.read(ctx, record); err != nil {
 		return nil, err
@@ -98,10 +101,11 @@ func (r *reader) add(f *flows.Flow) {
 	}
 	l := r.link(f, "")
 	l.AllowedUnixNs = earlier(l.AllowedUnixNs, f.FirstNS)
-	if stalled := f.Replies.Stalled; stalled.Count > 0 {
-		r.addRun(f, &varvev1.FailureRun{FromUnixNs: stalled.LastNS, LastUnixNs: stalled.LastNS, Stalled: stalled.Count})
-	}
-	if f.Replies.AtServer { // the client's node knows better
+	r.addStalls(f)
+	if f.Replies.AtServer { // the client's node knows better, unless only this one has seen a stall
+		if run := l.lastRun(); run != nil && hasStalls(run) && f.Replies.Answered.Count > 0 {
+			l.addAnswer(f, f.Replies.Answered.LastNS)
+		}
 		return
 	}
 	r.addLookup(f)
@@ -118,10 +122,24 @@ func (r *reader) add(f *flows.Flow) {
 		}
 		r.addRun(f, run)
 	}
+	r.addUse(l, f)
 	if answered.Count > 0 {
-		r.addUse(l, f)
 		l.addAnswer(f, answered.LastNS)
 	}
+}
+
+func (r *reader) addStalls(f *flows.Flow) {
+	stalled := f.Replies.Stalled
+	if stalled.Count == 0 {
+		return
+	}
+	run := &varvev1.FailureRun{FromUnixNs: stalled.LastNS, LastUnixNs: stalled.LastNS, Stalled: stalled.Count}
+	if f.Replies.AtServer {
+		run.Stalled, run.StalledAtServer = 0, stalled.Count
+	}
+	// A stall is known some seconds late, so it may have begun before the period.
+	run.LastUnixNs = max(run.LastUnixNs, min(f.LastNS, r.fromNS))
+	r.addRun(f, run)
 }
 
 // addAnswer takes a flow whose last answered connection has a time.

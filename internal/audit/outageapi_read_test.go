@@ -114,7 +114,8 @@ func TestAFailureOutlastsItsClientsPatience(t *testing.T) {
 	if run := onlyRun(t, r.failing(sinceNS)); run.RecoveredUnixNs != answer.LastNS {
 		t.Error(run)
 	}
-	wantNoRun(t, r.failing(r.now+1))
+	r.now += longestRemission
+	wantNoRun(t, r.failing(r.now))
 	r.dial(false)
 	r.now += lookBack + second
 	wantNoRun(t, r.failing(r.now))
@@ -181,6 +182,28 @@ func TestAnotherNodeFallsSilentWithTheServiceOfItsServer(t *testing.T) {
 	wantNoRun(t, r.failing(0))
 	r.deleteService("default", "db")
 	if run := onlyRun(t, r.failing(0)); !run.Silent || run.Services[0].Name != "default/db" {
+		t.Error(run)
+	}
+}
+
+func TestAStallAtTheServerLastsUntilItResumes(t *testing.T) {
+	r := newTape(t)
+	r.flows = nil
+	stall := r.dial(true)
+	stall.Replies = flows.Replies{AtServer: true, Stalled: stall.Replies.Answered}
+	r.now += int64(time.Hour)
+	sinceNS := r.now
+	if run := onlyRun(t, r.failing(sinceNS)); run.StalledAtServer != 1 || run.RecoveredUnixNs != 0 {
+		t.Error(run)
+	}
+	r.dial(true).Replies.AtServer = true
+	if run := onlyRun(t, r.failing(sinceNS)); run.RecoveredUnixNs != r.now {
+		t.Error(run)
+	}
+}
+
+func TestTwoNodesSeeOneStall(t *testing.T) {
+	if run := join(&varvev1.FailureRun{Stalled: 3}, &varvev1.FailureRun{StalledAtServer: 4}); attemptsIn(run) != 4 {
 		t.Error(run)
 	}
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/flows"
 	"github.com/varve-net/varve/log"
+	"github.com/varve-net/varve/policy"
 	"github.com/varve-net/varve/verdict/finding"
 )
 
@@ -81,9 +82,15 @@ func (u *usage) run(d flows.Dialled) *varvev1.FailureRun {
 	return run
 }
 
-// addUse takes a flow with answered connections. They may end a silence.
+// addUse takes the answered connections of a flow. They may end a silence.
 func (r *reader) addUse(l *readLink, f *flows.Flow) {
 	u, answered := &l.use, f.Replies.Answered
+	if replies := f.Volume.Received.Packets; f.Protocol == policy.ProtoUDP && replies > 0 { // one socket may send all requests
+		answered = flows.Tally{Count: replies, LastNS: f.LastNS, Revision: f.LastRevision}
+	}
+	if answered.Count == 0 {
+		return
+	}
 	wasSilent := u.dueNS() != 0 && u.dueNS() < f.FirstNS && !l.hasFailedSince(u.lastNS)
 	if wasSilent && f.Dialled == u.dialled {
 		if lost := r.lostService(l); lost.Service != "" {
@@ -111,15 +118,30 @@ func (r *reader) silence(l *readLink, faults []*varvev1.PathFault) *varvev1.Fail
 	}
 	cutsServerOff := func(fault *varvev1.PathFault) bool {
 		e, exists := r.view.Endpoint(fsm.ParseEndpointRef(u.server))
-		return exists && e.Node == fault.Node && fault.Fault != TooLarge && u.dueNS() > r.toNS-int64(periods[0].length)
+		isCut := exists && e.Node == fault.Node && fault.Fault != TooLarge
+		return isCut && u.dueNS() > r.toNS-int64(periods[0].length)
 	}
 	if lost := r.lostService(l); lost.Service != "" {
 		return u.run(lost)
 	}
-	if slices.ContainsFunc(faults, cutsServerOff) {
+	if slices.ContainsFunc(faults, cutsServerOff) || r.refusesSocketOfNode(l) {
 		return u.run(u.dialled)
 	}
 	return nil
+}
+
+// refusesSocketOfNode reports whether a link is from a node by UDP, and its service has no usable backend. A rule of nftables then
+// refuses the packets of a connected socket, which leaves no flow.
+func (r *reader) refusesSocketOfNode(l *readLink) bool {
+	if l.From != fmt.Sprint(abi.IdentityHost) || l.Protocol != uint32(policy.ProtoUDP) || l.use.dialled.Service == "" {
+		return false
+	}
+	for _, b := range r.view.BackendsOf(parseService(l.use.dialled.Service)) {
+		if b.Usable() {
+			return false
+		}
+	}
+	return true
 }
 
 // faults returns what this node's probes show, unless the period is over.

@@ -28,6 +28,9 @@ func (x *MonitorEvents) takeReading(r datapath.Reading) {
 	if r.StalledAt != 0 {
 		f.Replies.Stalled = flows.Tally{Count: 1, LastNS: f.LastNS - int64(r.SinceBoot-r.StalledAt), Revision: f.LastRevision}
 	}
+	if r.Resumed { // like a late reply
+		f.Replies.Answered = flows.Tally{Count: 1, LastNS: f.LastNS, Revision: f.LastRevision}
+	}
 	x.cfg.Recorded.AddReplies(&f, e.Ifindex)
 }
 

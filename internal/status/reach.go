@@ -94,6 +94,7 @@ type probedNode struct {
 	host, endpoint probeStats
 	machines       []netip.Addr // where it receives the tunnel's packets
 	way            probe.Peer
+	last           lastFault
 }
 
 // probeStats has the results of the last probes to an address.
@@ -255,12 +256,16 @@ func (r *Prober) probe(ctx context.Context, name string, at probedNode) {
 	if at.endpoint.to.IsValid() && x.endpoint.to == at.endpoint.to {
 		note(reachEndpoint, &x.endpoint, container)
 	}
-	x.way.Note(probe.Round{
+	round := probe.Round{
 		Small:      host.err == nil || container.err == nil,
 		Large:      large.err == nil,
 		Machine:    machine.err == nil,
 		TunnelLost: tunnelLost,
-	}, time.Now())
+	}
+	if x.way.Suspect() && x.host.latency+x.endpoint.latency > 0 { // one round may be chance, and a node may ignore pings
+		x.last.note(round.Fault(), time.Now())
+	}
+	x.way.Note(round, time.Now())
 	r.mayBeBlocked = r.mayBeBlocked || x.way.Tunnel() == probe.TunnelBlocked
 	if lost {
 		x.due = time.Now().Add(probeSoon)

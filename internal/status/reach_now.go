@@ -7,6 +7,7 @@ import (
 	"net/netip"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/internal/audit"
@@ -62,6 +63,9 @@ func (r *Prober) faultNow(ctx context.Context, name string) probe.Fault {
 	if round.Fault() == probe.Silent && at.host.latency+at.endpoint.latency == 0 {
 		return probe.None
 	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	x.last.note(round.Fault(), time.Now())
 	return round.Fault()
 }
 

@@ -29,8 +29,9 @@ func (r *Prober) Report() (out []*varvev1.ReachedNode) {
 	for _, name := range slices.Sorted(maps.Keys(r.nodes)) {
 		x := r.nodes[name]
 		n := &varvev1.ReachedNode{Node: name, Host: x.host.proto(), Endpoint: x.endpoint.proto(), Fault: faultWords[x.way.Fault()]}
-		if n.Fault != "" {
-			n.Mtu = uint32(r.cfg.MTU())
+		if last := x.last; last.fault != probe.None {
+			n.LastFault, n.Mtu = faultWords[last.fault], uint32(r.cfg.MTU())
+			n.LastFaultFromUnixNs, n.LastFaultUntilUnixNs = last.from.UnixNano(), last.until.UnixNano()
 		}
 		out = append(out, n)
 	}

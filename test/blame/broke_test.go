@@ -108,7 +108,7 @@ func TestWhatBroke(t *testing.T) {
 	if stalled := all.Outages[0].Links[0].Stalled; len(stalled) != 1 || stalled[0].To != "data/db" || stalled[0].Port != "8080/tcp" {
 		t.Errorf("stalled: %v", stalled)
 	}
-	has(list(1, admin, "--until", empty), "1 outage", "!service data/db")
+	has(list(1, admin, "--until", empty), "1 outage", "!has no backend")
 	k.Varve(n1, "log", "revert", empty)
 	dial(true, clients...)
 

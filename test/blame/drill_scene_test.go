@@ -61,7 +61,8 @@ func (d *drill) newScene(nodes []*testcluster.Machine) *scene {
 func (s *scene) has(l *varvev1.BrokenLink) bool {
 	port, _, _ := strings.Cut(l.Port, "/")
 	isNamed := regexp.MustCompile(`\b` + s.namespace + `\b`).MatchString(l.From + " " + l.To + " " + l.Server)
-	return isNamed || l.To == s.vip.String() || port == strconv.Itoa(s.nodePort) || port == strconv.Itoa(s.outsidePort)
+	hasPort := port == strconv.Itoa(s.nodePort) || port == strconv.Itoa(s.outsidePort)
+	return isNamed || l.To == s.vip.String() || hasPort
 }
 
 // someNodes returns one or all of the scene's nodes.

@@ -62,7 +62,7 @@ func (w *fileServer) awaitFlow(at *testcluster.Machine, what string, try func(co
 			}
 			others = append(others, f)
 		}
-		return fmt.Errorf("after %v, the flows are %v", tried, others) //nolint:errorlint // it may be nil
+		return fmt.Errorf("after %v, the flows are %v", tried, others)
 	})
 }
 
@@ -76,7 +76,8 @@ func TestAFlowHasItsServiceAndItsBytes(t *testing.T) {
 	t.Parallel()
 	w := newFileServer(t)
 	isDownload := func(f *varvev1.Flow) bool {
-		return f.DialledService == "default/files" && f.DialledPort == 80 && f.Volume.GetReceivedBytes() > fileSize && f.Volume.SentPackets > 0
+		hasService := f.DialledService == "default/files" && f.DialledPort == 80
+		return hasService && f.Volume.GetReceivedBytes() > fileSize && f.Volume.SentPackets > 0
 	}
 	w.awaitFlow(w.n1, "a download from outside, through another node", w.fromOutside(30071), isDownload)
 
@@ -99,7 +100,8 @@ func TestARefusalBehindDirectServerReturnLeavesAFlow(t *testing.T) {
 	testwait.Until(w, "a download", w.fromOutside(30071))
 	w.n2.Agent.Stop()
 	<-w.n2.Agent.Ended
-	_, err := w.n1.Client.Endpoints.Delete(t.Context(), connect.NewRequest(&varvev1.DeleteEndpointRequest{Namespace: "default", Name: "files-0"}))
+	backend := &varvev1.DeleteEndpointRequest{Namespace: "default", Name: "files-0"}
+	_, err := w.n1.Client.Endpoints.Delete(t.Context(), connect.NewRequest(backend))
 	w.Must(err)
 	w.awaitFlow(w.n1, "a refusal", w.fromOutside(30071), func(f *varvev1.Flow) bool {
 		return f.DropReason != "" && f.DialledService == "default/files"

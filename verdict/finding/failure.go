@@ -14,16 +14,16 @@ type ServerFault struct {
 
 // Kinds of ServerFault.
 var (
-	NoListener = variant[ServerFault]("no-listener")
-	Rejected   = variant[ServerFault]("rejected")
-	Stranger   = variant[ServerFault]("stranger")
-	MuteServer = variant[ServerFault]("mute-server")
-	NoReply    = variant[ServerFault]("no-reply")
-	CNIDrops   = variant[ServerFault]("cni-drops")
-	// The server answers other connections meanwhile.
-	RefusesSome = variant[ServerFault]("refuses-some")
-	IgnoresSome = variant[ServerFault]("ignores-some")
-	Stalls      = variant[ServerFault]("stalls")
+	NoListener    = variant[ServerFault]("no-listener")
+	Rejected      = variant[ServerFault]("rejected")
+	Stranger      = variant[ServerFault]("stranger")
+	MuteServer    = variant[ServerFault]("mute-server")
+	NoReply       = variant[ServerFault]("no-reply")
+	CNIDrops      = variant[ServerFault]("cni-drops")
+	RefusesSome   = variant[ServerFault]("refuses-some")
+	IgnoresSome   = variant[ServerFault]("ignores-some")
+	Stalls        = variant[ServerFault]("stalls")
+	StopsReplying = variant[ServerFault]("stops-replying")
 )
 
 func (f ServerFault) say(Clock) statement {
@@ -46,7 +46,9 @@ func (f ServerFault) say(Clock) statement {
 			"No node has reported a drop, so they probably end beyond the nodes, at a firewall.", dialled)
 	case Stalls:
 		return Failure.says(f.Kind, "Connections to %s pass the handshake, and then hang: their data is sent again and again, "+
-			"and never acknowledged. Probably the path loses large packets.", dialled)
+			"and never acknowledged. Perhaps the path loses large packets, or a firewall has begun to drop them.", dialled)
+	case StopsReplying:
+		return Failure.says(f.Kind, "%s has stopped replying to a UDP socket, which still sends requests.", dialled)
 	case CNIDrops:
 		return Failure.says(f.Kind, "The packets disagree with the verdict: the cluster's CNI has dropped them, for a policy.")
 	}

@@ -318,14 +318,18 @@ func (x *NodeReach) GetTo() []*ReachedNode {
 }
 
 type ReachedNode struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Node          string                 `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
-	Host          *Path                  `protobuf:"bytes,2,opt,name=host,proto3" json:"host,omitempty"`         // to the node itself
-	Endpoint      *Path                  `protobuf:"bytes,3,opt,name=endpoint,proto3" json:"endpoint,omitempty"` // to one of its endpoints; unset if policy allows probes to none of them
-	Fault         string                 `protobuf:"bytes,4,opt,name=fault,proto3" json:"fault,omitempty"`       // as in PathFault, once it has lasted; empty: none
-	Mtu           uint32                 `protobuf:"varint,5,opt,name=mtu,proto3" json:"mtu,omitempty"`          // the size of the large probes, if there is a fault
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	Node     string                 `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
+	Host     *Path                  `protobuf:"bytes,2,opt,name=host,proto3" json:"host,omitempty"`         // to the node itself
+	Endpoint *Path                  `protobuf:"bytes,3,opt,name=endpoint,proto3" json:"endpoint,omitempty"` // to one of its endpoints; unset if policy allows probes to none of them
+	Fault    string                 `protobuf:"bytes,4,opt,name=fault,proto3" json:"fault,omitempty"`       // as in PathFault, once it has lasted; empty: none
+	Mtu      uint32                 `protobuf:"varint,5,opt,name=mtu,proto3" json:"mtu,omitempty"`          // the size of the large probes, if there is a fault or was one
+	// The last fault since the agent has started, with the first and the last probe that has shown it.
+	LastFault            string `protobuf:"bytes,6,opt,name=last_fault,json=lastFault,proto3" json:"last_fault,omitempty"`
+	LastFaultFromUnixNs  int64  `protobuf:"varint,7,opt,name=last_fault_from_unix_ns,json=lastFaultFromUnixNs,proto3" json:"last_fault_from_unix_ns,omitempty"`
+	LastFaultUntilUnixNs int64  `protobuf:"varint,8,opt,name=last_fault_until_unix_ns,json=lastFaultUntilUnixNs,proto3" json:"last_fault_until_unix_ns,omitempty"`
+	unknownFields        protoimpl.UnknownFields
+	sizeCache            protoimpl.SizeCache
 }
 
 func (x *ReachedNode) Reset() {
@@ -389,6 +393,27 @@ func (x *ReachedNode) GetFault() string {
 func (x *ReachedNode) GetMtu() uint32 {
 	if x != nil {
 		return x.Mtu
+	}
+	return 0
+}
+
+func (x *ReachedNode) GetLastFault() string {
+	if x != nil {
+		return x.LastFault
+	}
+	return ""
+}
+
+func (x *ReachedNode) GetLastFaultFromUnixNs() int64 {
+	if x != nil {
+		return x.LastFaultFromUnixNs
+	}
+	return 0
+}
+
+func (x *ReachedNode) GetLastFaultUntilUnixNs() int64 {
+	if x != nil {
+		return x.LastFaultUntilUnixNs
 	}
 	return 0
 }
@@ -2882,13 +2907,17 @@ const file_api_varve_v1_agent_proto_rawDesc = "" +
 	"\x06silent\x18\x02 \x03(\tR\x06silent\"F\n" +
 	"\tNodeReach\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12%\n" +
-	"\x02to\x18\x02 \x03(\v2\x15.varve.v1.ReachedNodeR\x02to\"\x99\x01\n" +
+	"\x02to\x18\x02 \x03(\v2\x15.varve.v1.ReachedNodeR\x02to\"\xa6\x02\n" +
 	"\vReachedNode\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\"\n" +
 	"\x04host\x18\x02 \x01(\v2\x0e.varve.v1.PathR\x04host\x12*\n" +
 	"\bendpoint\x18\x03 \x01(\v2\x0e.varve.v1.PathR\bendpoint\x12\x14\n" +
 	"\x05fault\x18\x04 \x01(\tR\x05fault\x12\x10\n" +
-	"\x03mtu\x18\x05 \x01(\rR\x03mtu\"\x9d\x01\n" +
+	"\x03mtu\x18\x05 \x01(\rR\x03mtu\x12\x1d\n" +
+	"\n" +
+	"last_fault\x18\x06 \x01(\tR\tlastFault\x124\n" +
+	"\x17last_fault_from_unix_ns\x18\a \x01(\x03R\x13lastFaultFromUnixNs\x126\n" +
+	"\x18last_fault_until_unix_ns\x18\b \x01(\x03R\x14lastFaultUntilUnixNs\"\x9d\x01\n" +
 	"\x04Path\x12\x18\n" +
 	"\aaddress\x18\x01 \x01(\tR\aaddress\x12\x1a\n" +
 	"\bendpoint\x18\x02 \x01(\tR\bendpoint\x12\x12\n" +

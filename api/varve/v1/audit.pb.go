@@ -2966,6 +2966,8 @@ type PathFault struct {
 	// "too-large": small packets pass, and those of the size mtu do not.
 	Fault         string `protobuf:"bytes,2,opt,name=fault,proto3" json:"fault,omitempty"`
 	Mtu           uint32 `protobuf:"varint,3,opt,name=mtu,proto3" json:"mtu,omitempty"`
+	FromUnixNs    int64  `protobuf:"varint,4,opt,name=from_unix_ns,json=fromUnixNs,proto3" json:"from_unix_ns,omitempty"` // only in last_faults
+	UntilUnixNs   int64  `protobuf:"varint,5,opt,name=until_unix_ns,json=untilUnixNs,proto3" json:"until_unix_ns,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3021,6 +3023,20 @@ func (x *PathFault) GetMtu() uint32 {
 	return 0
 }
 
+func (x *PathFault) GetFromUnixNs() int64 {
+	if x != nil {
+		return x.FromUnixNs
+	}
+	return 0
+}
+
+func (x *PathFault) GetUntilUnixNs() int64 {
+	if x != nil {
+		return x.UntilUnixNs
+	}
+	return 0
+}
+
 type ConnectionsResponse struct {
 	state              protoimpl.MessageState `protogen:"open.v1"`
 	Groups             []*ConnectionGroup     `protobuf:"bytes,1,rep,name=groups,proto3" json:"groups,omitempty"`
@@ -3031,7 +3047,8 @@ type ConnectionsResponse struct {
 	// The client's last DNS query for the name that the proxy has passed on, and the code of its response.
 	LookupUnixNs  int64        `protobuf:"varint,6,opt,name=lookup_unix_ns,json=lookupUnixNs,proto3" json:"lookup_unix_ns,omitempty"`
 	Rcode         uint32       `protobuf:"varint,7,opt,name=rcode,proto3" json:"rcode,omitempty"`
-	Faults        []*PathFault `protobuf:"bytes,8,rep,name=faults,proto3" json:"faults,omitempty"` // of the nodes in probe
+	Faults        []*PathFault `protobuf:"bytes,8,rep,name=faults,proto3" json:"faults,omitempty"`                           // of the nodes in probe
+	LastFaults    []*PathFault `protobuf:"bytes,9,rep,name=last_faults,json=lastFaults,proto3" json:"last_faults,omitempty"` // the last one of each path from this node, if it is in the period
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3118,6 +3135,13 @@ func (x *ConnectionsResponse) GetRcode() uint32 {
 func (x *ConnectionsResponse) GetFaults() []*PathFault {
 	if x != nil {
 		return x.Faults
+	}
+	return nil
+}
+
+func (x *ConnectionsResponse) GetLastFaults() []*PathFault {
+	if x != nil {
+		return x.LastFaults
 	}
 	return nil
 }
@@ -4775,11 +4799,14 @@ const file_api_varve_v1_audit_proto_rawDesc = "" +
 	"allClients\x12\x19\n" +
 	"\bdns_name\x18\t \x01(\tR\adnsName\x12\x14\n" +
 	"\x05probe\x18\n" +
-	" \x03(\tR\x05probe\"G\n" +
+	" \x03(\tR\x05probe\"\x8d\x01\n" +
 	"\tPathFault\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x14\n" +
 	"\x05fault\x18\x02 \x01(\tR\x05fault\x12\x10\n" +
-	"\x03mtu\x18\x03 \x01(\rR\x03mtu\"\xc7\x02\n" +
+	"\x03mtu\x18\x03 \x01(\rR\x03mtu\x12 \n" +
+	"\ffrom_unix_ns\x18\x04 \x01(\x03R\n" +
+	"fromUnixNs\x12\"\n" +
+	"\runtil_unix_ns\x18\x05 \x01(\x03R\vuntilUnixNs\"\xfd\x02\n" +
 	"\x13ConnectionsResponse\x121\n" +
 	"\x06groups\x18\x01 \x03(\v2\x19.varve.v1.ConnectionGroupR\x06groups\x121\n" +
 	"\x15recorded_from_unix_ns\x18\x02 \x01(\x03R\x12recordedFromUnixNs\x12%\n" +
@@ -4788,7 +4815,9 @@ const file_api_varve_v1_audit_proto_rawDesc = "" +
 	"\tunreached\x18\x05 \x03(\tR\tunreached\x12$\n" +
 	"\x0elookup_unix_ns\x18\x06 \x01(\x03R\flookupUnixNs\x12\x14\n" +
 	"\x05rcode\x18\a \x01(\rR\x05rcode\x12+\n" +
-	"\x06faults\x18\b \x03(\v2\x13.varve.v1.PathFaultR\x06faults\"\xb2\x05\n" +
+	"\x06faults\x18\b \x03(\v2\x13.varve.v1.PathFaultR\x06faults\x124\n" +
+	"\vlast_faults\x18\t \x03(\v2\x13.varve.v1.PathFaultR\n" +
+	"lastFaults\"\xb2\x05\n" +
 	"\x0fConnectionGroup\x12\x10\n" +
 	"\x03own\x18\x01 \x01(\bR\x03own\x12\x1b\n" +
 	"\tat_server\x18\x02 \x01(\bR\batServer\x12\x1a\n" +
@@ -5076,49 +5105,50 @@ var file_api_varve_v1_audit_proto_depIdxs = []int32{
 	31, // 55: varve.v1.ConnectionsResponse.groups:type_name -> varve.v1.ConnectionGroup
 	49, // 56: varve.v1.ConnectionsResponse.gaps:type_name -> varve.v1.FlowGap
 	29, // 57: varve.v1.ConnectionsResponse.faults:type_name -> varve.v1.PathFault
-	32, // 58: varve.v1.ConnectionGroup.answered:type_name -> varve.v1.ConnectionTally
-	32, // 59: varve.v1.ConnectionGroup.refused:type_name -> varve.v1.ConnectionTally
-	32, // 60: varve.v1.ConnectionGroup.unanswered:type_name -> varve.v1.ConnectionTally
-	32, // 61: varve.v1.ConnectionGroup.dropped:type_name -> varve.v1.ConnectionTally
-	32, // 62: varve.v1.ConnectionGroup.stalled:type_name -> varve.v1.ConnectionTally
-	38, // 63: varve.v1.AuditDiagnosis.causes:type_name -> varve.v1.AuditEvent
-	38, // 64: varve.v1.AuditDiagnosis.also_undone:type_name -> varve.v1.AuditEvent
-	26, // 65: varve.v1.AuditDiagnosis.effect:type_name -> varve.v1.AuditEffect
-	27, // 66: varve.v1.AuditDiagnosis.allow:type_name -> varve.v1.AuditAllow
-	34, // 67: varve.v1.ClusterWhy.cluster:type_name -> varve.v1.KnownCluster
-	23, // 68: varve.v1.ClusterWhy.why:type_name -> varve.v1.WhyResponse
-	65, // 69: varve.v1.AuditSide.facts:type_name -> varve.v1.LearnedAddress
-	38, // 70: varve.v1.AuditFlip.event:type_name -> varve.v1.AuditEvent
-	65, // 71: varve.v1.AuditFlip.expired:type_name -> varve.v1.LearnedAddress
-	38, // 72: varve.v1.AuditFlip.trigger:type_name -> varve.v1.AuditEvent
-	62, // 73: varve.v1.BisectRequest.request:type_name -> varve.v1.RequestQuestion
-	39, // 74: varve.v1.BisectResponse.flips:type_name -> varve.v1.AuditFlip
-	51, // 75: varve.v1.BisectResponse.doubts:type_name -> varve.finding.v1.Finding
-	44, // 76: varve.v1.CorrectionsResponse.corrections:type_name -> varve.v1.Correction
-	45, // 77: varve.v1.CorrectionsResponse.at:type_name -> varve.v1.Moment
-	16, // 78: varve.v1.AuditService.At:input_type -> varve.v1.AuditAtRequest
-	42, // 79: varve.v1.AuditService.Corrections:input_type -> varve.v1.CorrectionsRequest
-	13, // 80: varve.v1.AuditService.Verify:input_type -> varve.v1.AuditVerifyRequest
-	22, // 81: varve.v1.AuditService.Why:input_type -> varve.v1.WhyRequest
-	28, // 82: varve.v1.AuditService.Connections:input_type -> varve.v1.ConnectionsRequest
-	40, // 83: varve.v1.AuditService.Bisect:input_type -> varve.v1.BisectRequest
-	0,  // 84: varve.v1.AuditService.Diff:input_type -> varve.v1.AuditDiffRequest
-	6,  // 85: varve.v1.AuditService.Provenance:input_type -> varve.v1.ProvenanceRequest
-	8,  // 86: varve.v1.AuditService.Replay:input_type -> varve.v1.AuditReplayRequest
-	17, // 87: varve.v1.AuditService.At:output_type -> varve.v1.AuditAtResponse
-	43, // 88: varve.v1.AuditService.Corrections:output_type -> varve.v1.CorrectionsResponse
-	14, // 89: varve.v1.AuditService.Verify:output_type -> varve.v1.AuditVerifyResponse
-	23, // 90: varve.v1.AuditService.Why:output_type -> varve.v1.WhyResponse
-	30, // 91: varve.v1.AuditService.Connections:output_type -> varve.v1.ConnectionsResponse
-	41, // 92: varve.v1.AuditService.Bisect:output_type -> varve.v1.BisectResponse
-	1,  // 93: varve.v1.AuditService.Diff:output_type -> varve.v1.AuditDiffResponse
-	7,  // 94: varve.v1.AuditService.Provenance:output_type -> varve.v1.ProvenanceResponse
-	10, // 95: varve.v1.AuditService.Replay:output_type -> varve.v1.AuditReplayResponse
-	87, // [87:96] is the sub-list for method output_type
-	78, // [78:87] is the sub-list for method input_type
-	78, // [78:78] is the sub-list for extension type_name
-	78, // [78:78] is the sub-list for extension extendee
-	0,  // [0:78] is the sub-list for field type_name
+	29, // 58: varve.v1.ConnectionsResponse.last_faults:type_name -> varve.v1.PathFault
+	32, // 59: varve.v1.ConnectionGroup.answered:type_name -> varve.v1.ConnectionTally
+	32, // 60: varve.v1.ConnectionGroup.refused:type_name -> varve.v1.ConnectionTally
+	32, // 61: varve.v1.ConnectionGroup.unanswered:type_name -> varve.v1.ConnectionTally
+	32, // 62: varve.v1.ConnectionGroup.dropped:type_name -> varve.v1.ConnectionTally
+	32, // 63: varve.v1.ConnectionGroup.stalled:type_name -> varve.v1.ConnectionTally
+	38, // 64: varve.v1.AuditDiagnosis.causes:type_name -> varve.v1.AuditEvent
+	38, // 65: varve.v1.AuditDiagnosis.also_undone:type_name -> varve.v1.AuditEvent
+	26, // 66: varve.v1.AuditDiagnosis.effect:type_name -> varve.v1.AuditEffect
+	27, // 67: varve.v1.AuditDiagnosis.allow:type_name -> varve.v1.AuditAllow
+	34, // 68: varve.v1.ClusterWhy.cluster:type_name -> varve.v1.KnownCluster
+	23, // 69: varve.v1.ClusterWhy.why:type_name -> varve.v1.WhyResponse
+	65, // 70: varve.v1.AuditSide.facts:type_name -> varve.v1.LearnedAddress
+	38, // 71: varve.v1.AuditFlip.event:type_name -> varve.v1.AuditEvent
+	65, // 72: varve.v1.AuditFlip.expired:type_name -> varve.v1.LearnedAddress
+	38, // 73: varve.v1.AuditFlip.trigger:type_name -> varve.v1.AuditEvent
+	62, // 74: varve.v1.BisectRequest.request:type_name -> varve.v1.RequestQuestion
+	39, // 75: varve.v1.BisectResponse.flips:type_name -> varve.v1.AuditFlip
+	51, // 76: varve.v1.BisectResponse.doubts:type_name -> varve.finding.v1.Finding
+	44, // 77: varve.v1.CorrectionsResponse.corrections:type_name -> varve.v1.Correction
+	45, // 78: varve.v1.CorrectionsResponse.at:type_name -> varve.v1.Moment
+	16, // 79: varve.v1.AuditService.At:input_type -> varve.v1.AuditAtRequest
+	42, // 80: varve.v1.AuditService.Corrections:input_type -> varve.v1.CorrectionsRequest
+	13, // 81: varve.v1.AuditService.Verify:input_type -> varve.v1.AuditVerifyRequest
+	22, // 82: varve.v1.AuditService.Why:input_type -> varve.v1.WhyRequest
+	28, // 83: varve.v1.AuditService.Connections:input_type -> varve.v1.ConnectionsRequest
+	40, // 84: varve.v1.AuditService.Bisect:input_type -> varve.v1.BisectRequest
+	0,  // 85: varve.v1.AuditService.Diff:input_type -> varve.v1.AuditDiffRequest
+	6,  // 86: varve.v1.AuditService.Provenance:input_type -> varve.v1.ProvenanceRequest
+	8,  // 87: varve.v1.AuditService.Replay:input_type -> varve.v1.AuditReplayRequest
+	17, // 88: varve.v1.AuditService.At:output_type -> varve.v1.AuditAtResponse
+	43, // 89: varve.v1.AuditService.Corrections:output_type -> varve.v1.CorrectionsResponse
+	14, // 90: varve.v1.AuditService.Verify:output_type -> varve.v1.AuditVerifyResponse
+	23, // 91: varve.v1.AuditService.Why:output_type -> varve.v1.WhyResponse
+	30, // 92: varve.v1.AuditService.Connections:output_type -> varve.v1.ConnectionsResponse
+	41, // 93: varve.v1.AuditService.Bisect:output_type -> varve.v1.BisectResponse
+	1,  // 94: varve.v1.AuditService.Diff:output_type -> varve.v1.AuditDiffResponse
+	7,  // 95: varve.v1.AuditService.Provenance:output_type -> varve.v1.ProvenanceResponse
+	10, // 96: varve.v1.AuditService.Replay:output_type -> varve.v1.AuditReplayResponse
+	88, // [88:97] is the sub-list for method output_type
+	79, // [79:88] is the sub-list for method input_type
+	79, // [79:79] is the sub-list for extension type_name
+	79, // [79:79] is the sub-list for extension extendee
+	0,  // [0:79] is the sub-list for field type_name
 }
 
 func init() { file_api_varve_v1_audit_proto_init() }

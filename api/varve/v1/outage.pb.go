@@ -687,11 +687,12 @@ type FailureRun struct {
 	Stalled         uint64                 `protobuf:"varint,13,opt,name=stalled,proto3" json:"stalled,omitempty"`                                          // connections that hung after their handshake
 	RecoveredUnixNs int64                  `protobuf:"varint,14,opt,name=recovered_unix_ns,json=recoveredUnixNs,proto3" json:"recovered_unix_ns,omitempty"` // the link's first answer after them; 0: none is known
 	// Nothing has failed. A client that connected regularly has stopped at from_unix_ns, and was due by last_unix_ns.
-	Silent         bool `protobuf:"varint,15,opt,name=silent,proto3" json:"silent,omitempty"`
-	Direct         bool `protobuf:"varint,16,opt,name=direct,proto3" json:"direct,omitempty"`                                       // as in ConnectionGroup
-	SeveralClients bool `protobuf:"varint,17,opt,name=several_clients,json=severalClients,proto3" json:"several_clients,omitempty"` // not all came from client
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	Silent          bool   `protobuf:"varint,15,opt,name=silent,proto3" json:"silent,omitempty"`
+	Direct          bool   `protobuf:"varint,16,opt,name=direct,proto3" json:"direct,omitempty"`                                            // as in ConnectionGroup
+	SeveralClients  bool   `protobuf:"varint,17,opt,name=several_clients,json=severalClients,proto3" json:"several_clients,omitempty"`      // not all came from client
+	StalledAtServer uint64 `protobuf:"varint,18,opt,name=stalled_at_server,json=stalledAtServer,proto3" json:"stalled_at_server,omitempty"` // stalls that the server's node has seen; they may be those in stalled
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *FailureRun) Reset() {
@@ -843,6 +844,13 @@ func (x *FailureRun) GetSeveralClients() bool {
 	return false
 }
 
+func (x *FailureRun) GetStalledAtServer() uint64 {
+	if x != nil {
+		return x.StalledAtServer
+	}
+	return 0
+}
+
 type DialledService struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"` // "namespace/name"
@@ -967,7 +975,7 @@ const file_api_varve_v1_outage_proto_rawDesc = "" +
 	"\x0fallowed_unix_ns\x18\x06 \x01(\x03R\rallowedUnixNs\x123\n" +
 	"\x16first_answered_unix_ns\x18\a \x01(\x03R\x13firstAnsweredUnixNs\x121\n" +
 	"\x15last_answered_unix_ns\x18\b \x01(\x03R\x12lastAnsweredUnixNs\x12(\n" +
-	"\x04runs\x18\t \x03(\v2\x14.varve.v1.FailureRunR\x04runs\"\x9c\x04\n" +
+	"\x04runs\x18\t \x03(\v2\x14.varve.v1.FailureRunR\x04runs\"\xc8\x04\n" +
 	"\n" +
 	"FailureRun\x12 \n" +
 	"\ffrom_unix_ns\x18\x01 \x01(\x03R\n" +
@@ -989,7 +997,8 @@ const file_api_varve_v1_outage_proto_rawDesc = "" +
 	"\x11recovered_unix_ns\x18\x0e \x01(\x03R\x0frecoveredUnixNs\x12\x16\n" +
 	"\x06silent\x18\x0f \x01(\bR\x06silent\x12\x16\n" +
 	"\x06direct\x18\x10 \x01(\bR\x06direct\x12'\n" +
-	"\x0fseveral_clients\x18\x11 \x01(\bR\x0eseveralClients\"T\n" +
+	"\x0fseveral_clients\x18\x11 \x01(\bR\x0eseveralClients\x12*\n" +
+	"\x11stalled_at_server\x18\x12 \x01(\x04R\x0fstalledAtServer\"T\n" +
 	"\x0eDialledService\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04port\x18\x02 \x01(\rR\x04port\x12\x1a\n" +

@@ -206,15 +206,13 @@ __noinline int meter_slowly(struct __sk_buff *skb, const struct packet *p, struc
 {
 	struct meter *m;
 
-	if (!p || !ct)
+	if (!p || !ct || (p->flags & PKT_RELATED)) /* an ICMP error is no reply */
 		return 0;
 	src &= 1;
 	m = meter_resume(skb, p, ct, src);
 	if (!m)
 		return 0;
 	meter_add(m, skb, src);
-	if (p->flags & PKT_RELATED)
-		return 0;
 	if (p->tcp & (CT_TCP_FIN | CT_TCP_RST))
 		m->closed[src] = true;
 	if (p->tcp & CT_TCP_RST)
@@ -233,7 +231,8 @@ static __always_inline void meter_packet(struct __sk_buff *skb, const struct pac
 {
 	struct meter *m = meter_of(ct);
 
-	if (m && m->owner == meter_owner(p) && (!p->tcp || is_plain_segment(m, p, ct, src)))
+	if (m && m->owner == meter_owner(p) &&
+	    (p->tcp ? is_plain_segment(m, p, ct, src) : !(p->flags & PKT_RELATED)))
 		meter_add(m, skb, src);
 	else
 		meter_slowly(skb, p, ct, src);

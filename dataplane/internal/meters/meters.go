@@ -19,6 +19,8 @@ type Reading struct {
 	Sent, Received abi.Amount
 	// At is the time of the reading, and StalledAt that of a stall which no earlier Reading had, or 0. Both are on the boot clock.
 	At, StalledAt time.Duration
+	// Resumed says that a connection works again after its stall.
+	Resumed bool
 }
 
 const (
@@ -160,9 +162,16 @@ func (p *pass) mayRetire(m *abi.Meter) bool {
 func (p *pass) read(m *abi.Meter) {
 	client := m.Client & 1
 	r := Reading{Opening: &m.Opening, At: p.now, Sent: take(m, client), Received: take(m, 1-client)}
+	if isUDP(m) {
+		watchDatagrams(m, &r)
+	}
 	if !m.StallTaken {
 		r.StalledAt = stalledAt(m, p.now)
 		m.StallTaken = r.StalledAt != 0
+	}
+	if m.StallTaken && hasResumed(m, &r) {
+		r.Resumed, m.StallTaken = true, false
+		atomic.StoreUint64(&m.StalledNS, 0)
 	}
 	if r.Sent != (abi.Amount{}) || r.Received != (abi.Amount{}) || r.StalledAt != 0 {
 		p.report(r)

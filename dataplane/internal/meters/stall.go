@@ -38,3 +38,11 @@ func awaitsVerdict(m *abi.Meter) bool {
 	_, _, second := vainResending(m, 1)
 	return (first || second) && !m.StallTaken
 }
+
+// hasResumed reports whether the packets of a reading have ended a stall. A side that closes has given up.
+func hasResumed(m *abi.Meter, r *Reading) bool {
+	if isUDP(m) {
+		return r.Received.Packets > 0
+	}
+	return r.Sent.Packets+r.Received.Packets > 0 && m.Resent == [2]uint8{} && m.Closed == [2]bool{}
+}

@@ -177,7 +177,8 @@ func (all *connections) due(nowNS int64, fn func(waiter)) {
 		all.waiting = all.waiting[1:]
 		all.retire(w)
 		hasWaited := w.dueNS <= nowNS && nowNS < endOfFlows
-		if hasWaited && all.hasReplies && w.opened && w.Replies == (flows.Replies{}) {
+		lacksReply := all.hasReplies && w.opened && w.Replies == flows.Replies{}
+		if hasWaited && lacksReply {
 			w.Replies.Unanswered.Count = 1
 		}
 		fn(w)

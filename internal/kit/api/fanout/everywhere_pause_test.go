@@ -17,7 +17,9 @@ type pausingNode struct {
 	lose int
 }
 
-func (n *pausingNode) InForce(context.Context, *connect.Request[varvev1.InForceRequest]) (*connect.Response[varvev1.InForceResponse], error) {
+func (n *pausingNode) InForce(
+	context.Context, *connect.Request[varvev1.InForceRequest],
+) (*connect.Response[varvev1.InForceResponse], error) {
 	if n.lose > 0 {
 		n.lose--
 		return nil, connect.NewError(connect.CodeUnavailable, errors.New("http2: client connection lost"))
