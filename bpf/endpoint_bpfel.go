@@ -418,7 +418,8 @@ type endpointMeter struct {
 	Holder        uint32
 	Client        uint8
 	StallTaken    uint8
-	Pad           [2]uint8
+	Progressed    uint8
+	Pad           uint8
 	FirstResentNs [2]uint64
 	LastResentNs  [2]uint64
 	Opening       struct {

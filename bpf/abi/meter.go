@@ -42,7 +42,8 @@ type Meter struct {
 	Holder     HolderID
 	Client     uint8
 	StallTaken bool
-	_          [2]uint8
+	Progressed bool
+	_          uint8
 
 	FirstResentNS [2]uint64
 	LastResentNS  [2]uint64

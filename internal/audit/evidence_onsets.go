@@ -19,6 +19,8 @@ const (
 	longestRemission = int64(2 * time.Minute)
 	// curedAfter is how many times its usual pause an intermittent failure must stay away until it is over.
 	curedAfter = 4
+	// blockTime is the usual period of a block of the flow record.
+	blockTime = int64(5 * time.Second)
 )
 
 // timedResult is the time of one connection that was answered, or has failed.
@@ -87,9 +89,20 @@ func (s *SeenEvidence) intermittentSince() int64 {
 	}
 	firstNS, lastNS := all[0].ns, all[len(all)-1].ns
 	pause := (lastNS - firstNS) / int64(len(all)-1)
+	if pause < 2*blockTime { // a block has one onset at most, so the failures may be much closer
+		pause = min(pause, (lastNS-firstNS)/failuresOf(groups))
+	}
 	isCured := s.Worked().LastNS-lastNS > max(minLength, curedAfter*pause)
 	if isCured || lastNS-firstNS < minLength {
 		return 0
 	}
 	return firstNS
+}
+
+// failuresOf counts the failed connections of some groups. Each has at least one.
+func failuresOf(groups map[*EvidenceGroup]bool) (sum int64) {
+	for g := range groups {
+		sum += int64(g.Refused.Count + g.Unanswered.Count + g.Stalled.Count)
+	}
+	return max(sum, 1)
 }

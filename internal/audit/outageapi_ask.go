@@ -52,6 +52,11 @@ func (x *examiner) explain(ctx context.Context, l *varvev1.LinkHistory, r *varve
 
 // explainEnded asks about the last failure of a run that is over.
 func (x *examiner) explainEnded(ctx context.Context, l *varvev1.LinkHistory, r *varvev1.FailureRun) (*broken, error) {
+	if isLookup(l) {
+		if mended, err := x.beforeRepair(ctx, l, r); mended != nil || err != nil {
+			return mended, err
+		}
+	}
 	if !r.ByLog && !r.Silent && waitsLong(r) {
 		b, err := x.ask(ctx, l, r, r.RecoveredUnixNs-clockSlack)
 		if err != nil {
@@ -68,8 +73,7 @@ func (x *examiner) explainEnded(ctx context.Context, l *varvev1.LinkHistory, r *
 	}
 	b, err := x.ask(ctx, l, r, atNS)
 	lacksCause := err == nil && (b == nil || b.cause == nil)
-	mayLinger := (r.ByLog || isLookup(l)) && atNS > r.FromUnixNs
-	if lacksCause && mayLinger {
+	if lacksCause && r.ByLog && atNS > r.FromUnixNs {
 		if mended, err := x.beforeRepair(ctx, l, r); mended != nil || err != nil {
 			return mended, err
 		}

@@ -76,6 +76,7 @@ func (c checkpoint) advance(ctx context.Context, r reader, record flows.Recordin
 		}
 	}
 	for key, l := range r.links {
+		l.carryOver()
 		l.unmended, l.Runs = l.lastRun(), nil
 		if l.unmended != nil && !mayLast(l.LinkHistory, l.unmended, ns) {
 			l.unmended = nil

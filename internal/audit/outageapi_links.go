@@ -84,14 +84,9 @@ func hasStalls(r *varvev1.FailureRun) bool { return r.Stalled+r.StalledAtServer 
 
 // addRun adds failures that are not older than the link's last run.
 func addRun(l *varvev1.LinkHistory, r *varvev1.FailureRun) {
-	if n := len(l.Runs); n > 0 {
-		last := l.Runs[n-1]
-		pause := r.FromUnixNs - last.LastUnixNs
-		continues := pause < shortPause || (pause < longPause && r.Revision == last.Revision)
-		if continues && r.Silent == last.Silent {
-			l.Runs[n-1] = join(last, r)
-			return
-		}
+	if n := len(l.Runs); n > 0 && continues(l.Runs[n-1], r) {
+		l.Runs[n-1] = join(l.Runs[n-1], r)
+		return
 	}
 	l.Runs = append(l.Runs, r)
 	if len(l.Runs) <= maxRuns {
@@ -105,6 +100,13 @@ func addRun(l *varvev1.LinkHistory, r *varvev1.FailureRun) {
 		}
 	}
 	l.Runs = slices.Replace(l.Runs, closest, closest+2, join(l.Runs[closest], l.Runs[closest+1]))
+}
+
+// continues reports whether some failures belong to the run before them.
+func continues(last, next *varvev1.FailureRun) bool {
+	pause := next.FromUnixNs - last.LastUnixNs
+	isSoon := pause < shortPause || (pause < longPause && next.Revision == last.Revision)
+	return isSoon && next.Silent == last.Silent
 }
 
 // join adds one run to the other, and returns that. The later one gives the sample, but a drop says more than a lack of replies.

@@ -170,6 +170,17 @@ func withPod(pods map[netip.Addr]string, addr netip.Addr, pod string) map[netip.
 	return out
 }
 
+// carryOver adds the run from before the period. If the failures go on, their first run only gets its beginning.
+func (l *readLink) carryOver() {
+	switch {
+	case l.unmended == nil:
+	case len(l.Runs) == 0:
+		l.Runs = append(l.Runs, l.unmended)
+	case continues(l.unmended, l.Runs[0]):
+		l.Runs[0].FromUnixNs = min(l.Runs[0].FromUnixNs, l.unmended.FromUnixNs)
+	}
+}
+
 // lastRun may return nil.
 func (l *readLink) lastRun() *varvev1.FailureRun {
 	if n := len(l.Runs); n > 0 {
@@ -263,9 +274,7 @@ func (r *reader) answer(faults []*varvev1.PathFault) *varvev1.LinksResponse {
 	}
 	dnsFails := map[string]bool{}
 	for _, l := range r.links {
-		if len(l.Runs) == 0 && l.unmended != nil {
-			l.Runs = append(l.Runs, l.unmended)
-		}
+		l.carryOver()
 		if run := r.silence(l, faults); run != nil {
 			l.Runs = append(l.Runs, run)
 		}

@@ -207,3 +207,15 @@ func TestTwoNodesSeeOneStall(t *testing.T) {
 		t.Error(run)
 	}
 }
+
+func TestAShortPeriodKnowsWhenItsFailuresBegan(t *testing.T) {
+	r := newTape(t)
+	sinceNS := r.dial(false).LastNS
+	for range 20 {
+		r.dial(true)
+		r.dial(false)
+	}
+	if run := onlyRun(t, r.failing(r.now)); run.FromUnixNs != sinceNS || run.Failed != 1 {
+		t.Error(run)
+	}
+}

@@ -33,6 +33,7 @@ type usage struct {
 	client, server  string
 	backend         netip.AddrPort
 	dialled         flows.Dialled
+	dialledNS       int64
 	revision        log.Revision
 }
 
@@ -103,8 +104,12 @@ func (r *reader) addUse(l *readLink, f *flows.Flow) {
 	u.firstNS = earlier(u.firstNS, min(f.FirstNS, answered.LastNS))
 	if answered.LastNS >= u.lastNS {
 		u.lastNS, u.revision = answered.LastNS, answered.Revision
-		u.client, u.server, u.dialled = cmp.Or(f.SrcName, f.Src.String()), f.DstName, f.Dialled
+		u.client, u.server = cmp.Or(f.SrcName, f.Src.String()), f.DstName
 		u.backend = netip.AddrPortFrom(f.Dst, f.Port)
+		// The last flows of a deleted service may be explained when it is gone, and then lack it.
+		if f.Dialled.Service != "" || u.lastNS-u.dialledNS > minLength {
+			u.dialled, u.dialledNS = f.Dialled, u.lastNS
+		}
 	}
 }
 

@@ -35,7 +35,8 @@ struct meter {
 	__u32 holder;
 	__u8 client;	  /* the side that has opened the connection */
 	__u8 stall_taken; /* the agent has recorded the stall */
-	__u8 pad[2];
+	__u8 progressed;  /* a side has got more data acknowledged since the last old segment */
+	__u8 pad;
 	/* The usual packet needs only the cache line above. */
 	__u64 first_resent_ns[2];
 	__u64 last_resent_ns[2];

@@ -50,6 +50,7 @@ static __always_inline void note_resent(struct meter *m, const struct ct_value *
 		m->acked[own] = ct->acked[own];
 	}
 	m->last_resent_ns[own] = now;
+	m->progressed = false;
 	if (m->resent[own] < STALL_RESENT)
 		m->resent[own]++;
 }
@@ -64,6 +65,8 @@ static __always_inline void watch_stall(struct meter *m, const struct packet *p,
 
 	if (!ct_established(ct) || (p->tcp & CT_TCP_SYN))
 		return;
+	if (!(p->tcp & CT_TCP_RST) && m->resent[peer] && p->acked != m->acked[peer])
+		m->progressed = true;
 	/* Data that acknowledges nothing new is no answer: the peer sends it for its own reasons.
 	 */
 	if (!(p->tcp & CT_TCP_RST) && (!p->span || p->acked != m->acked[peer]))

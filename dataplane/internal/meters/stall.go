@@ -39,10 +39,10 @@ func awaitsVerdict(m *abi.Meter) bool {
 	return (first || second) && !m.StallTaken
 }
 
-// hasResumed reports whether the packets of a reading have ended a stall. A side that closes has given up.
+// hasResumed reports whether the packets of a reading have ended a stall. A keep-alive does not.
 func hasResumed(m *abi.Meter, r *Reading) bool {
 	if isUDP(m) {
 		return r.Received.Packets > 0
 	}
-	return r.Sent.Packets+r.Received.Packets > 0 && m.Resent == [2]uint8{} && m.Closed == [2]bool{}
+	return m.Progressed && m.Resent == [2]uint8{}
 }

@@ -65,17 +65,17 @@ func TestWhenAUDPSocketStalls(t *testing.T) {
 	}
 }
 
-func TestOnlyAnAnswerEndsAStallOfTCP(t *testing.T) {
-	for closes, want := range map[bool]string{false: "stalled resumed", true: "stalled"} {
+func TestOnlyProgressEndsAStallOfTCP(t *testing.T) {
+	for progress, want := range map[bool]string{true: "stalled resumed", false: "stalled"} {
 		w := watch(unix.IPPROTO_TCP)
 		w.m.Resent[0], w.m.StalledNS = abi.StallResent, uint64(w.now)
 		w.second(1, 0)
 		w.second(1, 0)
-		w.m.Resent[0], w.m.Closed[1] = 0, closes
+		w.m.Resent[0], w.m.Progressed = 0, progress
 		w.second(1, 1)
 		w.second(1, 1)
 		if got := strings.Join(w.said, " "); got != want {
-			t.Errorf("the server closes: %t: %q, want %q", closes, got, want)
+			t.Errorf("with progress: %t: %q, want %q", progress, got, want)
 		}
 	}
 }
