@@ -55,7 +55,9 @@ func newWestCluster(t *testing.T) *westCluster {
 	}
 	w.token = w.PrintsMatch(w.n1, `\n(\S+)`, "token", "list")[1]
 	w.start(w.worker, w.Invitation(w.n1, "--worker")...)
-	w.Ready(w.east)
+	for _, m := range []*testcluster.Machine{w.n2, w.n3, w.east} {
+		w.Ready(m)
+	}
 	w.connect()
 	w.serveOutside()
 	w.Varve(w.n1, "policy", "apply", "-f", "testdata/policies.yaml")
