@@ -163,7 +163,7 @@ func (b *broken) lasts(l *varvev1.LinkHistory, untilNS int64) bool {
 		return true
 	case b.Open && l.LastAnsweredUnixNs < b.LastUnixNs:
 		length = untilNS - b.SinceUnixNs
-	case b.untilMended:
+	case b.untilMended, !b.Open && b.UntilUnixNs-b.LastUnixNs < shortPause: // as long as it was while it was open
 		length = b.UntilUnixNs - b.SinceUnixNs
 	}
 	isNoChance := b.Attempts >= minAttempts || b.stalls || isDenied(b.why)

@@ -104,7 +104,8 @@ func (x *examiner) note(found []*broken, worked bool, err error) {
 func (x *examiner) mayBeOutage(l *varvev1.LinkHistory, r *varvev1.FailureRun) bool {
 	first := slices.IndexFunc(l.Runs, func(other *varvev1.FailureRun) bool { return other.Server == r.Server || len(r.Services) > 0 })
 	isLast := r == l.Runs[len(l.Runs)-1] && l.LastAnsweredUnixNs < r.LastUnixNs
-	isLong := isLast || waitsLong(r) || r.LastUnixNs-l.Runs[first].FromUnixNs >= minLength
+	endNS := max(r.LastUnixNs, min(r.RecoveredUnixNs, r.LastUnixNs+shortPause))
+	isLong := isLast || waitsLong(r) || endNS-l.Runs[first].FromUnixNs >= minLength
 	return r.ByLog || r.Silent || isLong
 }
 
