@@ -126,8 +126,8 @@ func (s *SeenEvidence) failureOf(rows []row) failure {
 		consider(Refused, h.arrived.Refused, max(h.arrived.Answered.LastNS, s.lastAnswer(f.at)-clockSlack), "")
 	}
 	drops := h.dropped.Dropped
-	if f.finding == Unanswered && drops.LastNS > f.last.LastNS-clockSlack {
-		f.finding, f.last = "", flows.Tally{} // the drop explains it
+	if s.explains(h.dropped, f) {
+		f.finding, f.last = "", flows.Tally{}
 		h.worked = 0
 	}
 	if s.isUnexpected(h.dropped) {
@@ -145,6 +145,16 @@ func (s *SeenEvidence) failureOf(rows []row) failure {
 		}
 	}
 	return f
+}
+
+// explains reports whether the last drop of a row is behind a failure. A firewall may also reject a connection.
+func (s *SeenEvidence) explains(dropped row, f failure) bool {
+	slack := clockSlack
+	if !s.q.Present && !LogKnows(dropped.Reason) { // of the block that has the asked time, only the first drop is certain
+		slack += blockTime
+	}
+	mayCause := f.finding == Unanswered || (f.finding == Refused && dropped.Reason == abi.NodeFirewall)
+	return mayCause && dropped.Dropped.LastNS > f.last.LastNS-slack
 }
 
 // workedFor returns when the path of a row last worked. A node that forwards a client outside knows only of failures.

@@ -144,3 +144,25 @@ func TestARefusalAtTheServiceEndsWithAnswersOfItsBackends(t *testing.T) {
 	}
 	r.expect(clientToAPI, Answered, false)
 }
+
+// A row of drops that goes on after the asked time has only the time of its first drop.
+func TestTheNodesFirewallExplainsAPastFailure(t *testing.T) {
+	for _, result := range []string{unanswered, refused} {
+		r := workingAPI(t)
+		r.connect(client, database, 5432, answered)
+		r.connect(client, database, 5432, dropped)
+		drops := &r.flows["one"][len(r.flows["one"])-1]
+		drops.Reason, drops.Count = abi.NodeFirewall, 20
+		drops.LastNS += blockTime
+		r.connect(client, database, 5432, result)
+		a := &Auditor{Past: r.memory}
+		question := dialled(t, client+" "+database+" 5432")
+		found, err := a.Investigate(t.Context(), question, r.Newest(), Sources{Flows: r.source, UntilNS: r.now, Whole: a})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if !finding.Has(found.Evidence.Findings, finding.NodeFirewall) {
+			t.Errorf("%s: %s", result, finding.Text(found.Evidence.Findings...))
+		}
+	}
+}
