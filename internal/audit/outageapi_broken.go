@@ -163,8 +163,10 @@ func (b *broken) lasts(l *varvev1.LinkHistory, untilNS int64) bool {
 		return true
 	case b.Open && l.LastAnsweredUnixNs < b.LastUnixNs:
 		length = untilNS - b.SinceUnixNs
-	case b.untilMended, !b.Open && b.UntilUnixNs-b.LastUnixNs < shortPause: // as long as it was while it was open
+	case b.untilMended:
 		length = b.UntilUnixNs - b.SinceUnixNs
+	case !b.Open: // it was open for a moment after its last failure
+		length = min(b.UntilUnixNs, b.LastUnixNs+shortPause) - b.SinceUnixNs
 	}
 	isNoChance := b.Attempts >= minAttempts || b.stalls || isDenied(b.why)
 	return length >= minLength && isNoChance

@@ -62,7 +62,7 @@ func TestAConnectionWithoutAReplyHasNotWorked(t *testing.T) {
 
 // It was listed while it was open, ten seconds after its first failure.
 func TestAnOutageIsNoShorterAfterItsRepair(t *testing.T) {
-	r := &varvev1.FailureRun{FromUnixNs: 100 * second, LastUnixNs: 109 * second, RecoveredUnixNs: 110 * second, Failed: 9}
+	r := &varvev1.FailureRun{FromUnixNs: 100 * second, LastUnixNs: 109 * second, RecoveredUnixNs: 113 * second, Failed: 9}
 	l := &varvev1.LinkHistory{LastAnsweredUnixNs: r.RecoveredUnixNs, Runs: []*varvev1.FailureRun{r}}
 	b := newBroken(l, r, new(varvev1.WhyRequest), &varvev1.WhyResponse{Reason: "allowed"}, r.LastUnixNs)
 	b.Attempts, b.UntilUnixNs = r.Failed, r.RecoveredUnixNs

@@ -137,7 +137,7 @@ func TestWhoReachesAService(t *testing.T) {
 	if err := n.outside.ExchangeTCP(netip.MustParseAddrPort("198.51.100.1:30080"), limit); err != nil {
 		t.Errorf("another machine: %v", err)
 	}
-	if out := n.Varve(n.machine, "observe", "--last", "1"); !strings.Contains(out, "of service default/web") {
+	if out := n.Varve(n.machine, "observe", "--last", "1"); !strings.Contains(out, "to service default/web:80") {
 		t.Errorf("observe does not name the service: %s", out)
 	}
 	if peer, err := n.peerOfMapped(client, netip.MustParseAddrPort("10.96.0.80:80")); err != nil || peer != "[::ffff:10.96.0.80]:80" {
