@@ -70,6 +70,8 @@ func (x *examiner) explainEnded(ctx context.Context, l *varvev1.LinkHistory, r *
 	atNS := r.LastUnixNs
 	if r.ByLog { // the log may have had the repair a moment before the last drop
 		atNS = max(r.FromUnixNs, r.LastUnixNs-outageClockSlack)
+	} else if r.Dropped > 0 { // a connection whose second SYN has passed counts as answered at the time of its first one
+		atNS = max(r.FromUnixNs, r.LastUnixNs-shortPause)
 	}
 	b, err := x.ask(ctx, l, r, atNS)
 	lacksCause := err == nil && (b == nil || b.cause == nil)
