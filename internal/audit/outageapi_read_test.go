@@ -150,6 +150,7 @@ func TestASilenceNeedsAReason(t *testing.T) {
 	}
 	r.serve(dbService("clusterIP: 10.96.0.50, " + dbBackends))
 	answer := r.dial(true)
+	answer.Dialled = flows.Dialled{} // the node that forwards a client may know the new service sooner
 	if run := onlyRun(t, r.failing(0)); !run.Silent || run.RecoveredUnixNs != answer.FirstNS {
 		t.Error(run)
 	}

@@ -93,7 +93,7 @@ func (r *reader) addUse(l *readLink, f *flows.Flow) {
 		return
 	}
 	wasSilent := u.dueNS() != 0 && u.dueNS() < f.FirstNS && !l.hasFailedSince(u.lastNS)
-	if wasSilent && f.Dialled == u.dialled {
+	if wasSilent {
 		if lost := r.lostService(l); lost.Service != "" {
 			run := u.run(lost)
 			run.RecoveredUnixNs = f.FirstNS
