@@ -233,7 +233,7 @@ func TestDrillOfReverts(t *testing.T) {
 	}
 }
 
-// The first change denies a connection. All later ones change the same policy, so audit why has to undo them one by one.
+// The first change denies a connection. All later ones change other ports of the same policy, so audit why must skip them.
 func TestDrillOfUndoneChanges(t *testing.T) {
 	d := newDrill(t)
 	changes := 0
@@ -245,13 +245,13 @@ func TestDrillOfUndoneChanges(t *testing.T) {
 	}
 	const gaveUp = "It is not known whether an undoing helps"
 	why := d.printed("audit why --from client --to server --port 80")
-	changeUntil(1000)
-	answer := d.bounded("changes at the limit", why).Error()
-	if !strings.Contains(answer, "added policy default/p") || strings.Contains(answer, gaveUp) {
-		t.Errorf("changes at the limit: %s", answer)
+	for _, count := range []int{1000, 4000} {
+		changeUntil(count)
+		answer := d.bounded(fmt.Sprint(count, " changes"), why).Error()
+		if !strings.Contains(answer, "added policy default/p") || strings.Contains(answer, gaveUp) {
+			t.Errorf("%d changes: %s", count, answer)
+		}
 	}
-	changeUntil(4000)
-	d.wantError("changes far above", gaveUp+": those of the changes since", why)
 	d.Healthy(d.m)
 }
 
