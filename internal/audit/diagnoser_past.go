@@ -25,9 +25,9 @@ func (d *diagnoser) workedAround(c *trial.Change, after bool) bool {
 		at = d.groupEnd(c.Revision)
 	}
 	var excerpt fsm.View
-	var replaced []fsm.EndpointRef
+	var rollout *trial.Change
 	if after {
-		replaced = c.Replaced()
+		rollout = c
 	}
 	for _, x := range d.changes {
 		if after && x.Revision <= at {
@@ -40,12 +40,12 @@ func (d *diagnoser) workedAround(c *trial.Change, after bool) bool {
 	}
 	// An excerpt lacks pods of other names, and earlier owners of an address.
 	if excerpt.Revision() != 0 && d.byName() {
-		state := d.without(excerpt, replaced)
+		state := d.without(excerpt, rollout)
 		if q, missing := d.predecessors(state.View()); missing == "" {
 			return d.works(state, q, d.keep)
 		}
 	}
-	return d.workedAt(at, replaced, !after)
+	return d.workedAt(at, rollout, !after)
 }
 
 // workedLater reports whether the connection worked for good at some time after a change. Its pods may be newer than that.
@@ -55,19 +55,19 @@ func (d *diagnoser) workedLater(c *trial.Change) bool {
 		times = append(times, d.groupStart(d.flip.Revision)-1)
 	}
 	return slices.ContainsFunc(slices.Compact(times), func(at log.Revision) bool {
-		return at > d.groupEnd(c.Revision) && at <= d.whole.Revision() && d.workedAt(at, c.Replaced(), false)
+		return at > d.groupEnd(c.Revision) && at <= d.whole.Revision() && d.workedAt(at, c, false)
 	})
 }
 
-// without returns a copy of an excerpt that lacks the pods which a rollout is about to replace.
-func (d *diagnoser) without(excerpt fsm.View, replaced []fsm.EndpointRef) *trial.State {
+// without returns a copy of an excerpt that lacks the pods which a rollout is about to replace. rollout may be nil.
+func (d *diagnoser) without(excerpt fsm.View, rollout *trial.Change) *trial.State {
 	state := trial.New(excerpt)
-	d.err = cmp.Or(d.err, state.Remove(replaced))
+	d.err = cmp.Or(d.err, state.Remove(rollout.Replaced(excerpt)))
 	return state
 }
 
 // workedAt is workedAround for a revision. mayPause says that a workload without pods counts as working, if it had one before.
-func (d *diagnoser) workedAt(at log.Revision, replaced []fsm.EndpointRef, mayPause bool) bool {
+func (d *diagnoser) workedAt(at log.Revision, rollout *trial.Change, mayPause bool) bool {
 	view, err := d.Past.View(d.ctx, at)
 	d.err = cmp.Or(d.err, err)
 	if d.err != nil {
@@ -85,7 +85,7 @@ func (d *diagnoser) workedAt(at log.Revision, replaced []fsm.EndpointRef, mayPau
 	for ref := range d.keep.services {
 		keep.addService(ref)
 	}
-	return d.works(d.without(keep.excerpt(view).View(), replaced), q, keep)
+	return d.works(d.without(keep.excerpt(view).View(), rollout), q, keep)
 }
 
 // reactionTime is how long nodes and the leader may need to notice a change.

@@ -365,6 +365,29 @@ func TestARollingUpdateIsACause(t *testing.T) {
 	expectRepair(t, m, "web 10.96.0.50 80", rollout)
 }
 
+func TestARolloutToEarlierLabelsIsACause(t *testing.T) {
+	const good, bad = "api-7d9f8b6c5d-", "api-5c6d7f8b9c-"
+	m := shop(t)
+	m.must(m.pod("one", "default", good+"x2x4z", 10, map[string]string{"app": "api"}))
+	m.serve(dbService("clusterIP: 10.96.0.50, selector: {app: api}, ports: [{port: 80}]"))
+	m.must(m.pod("one", "default", bad+"k2k4z", 11, map[string]string{"app": "new"}))
+	m.must(m.remove("default", good+"x2x4z"))
+	m.must(m.pod("one", "default", good+"b7b9q", 12, map[string]string{"app": "api"}))
+	m.must(m.remove("default", bad+"k2k4z"))
+
+	// This rollout is taken back before it has replaced a pod.
+	m.must(m.pod("one", "default", bad+"p2p4z", 16, map[string]string{"app": "new"}))
+	m.must(m.remove("default", bad+"p2p4z"))
+
+	again := m.must(m.pod("one", "default", bad+"m2m4z", 13, map[string]string{"app": "new"}))
+	// Old and new pods that come during the rollout are no further changes.
+	m.must(m.pod("one", "default", good+"c7c9q", 14, map[string]string{"app": "api"}))
+	m.must(m.pod("one", "default", bad+"n2n4z", 15, map[string]string{"app": "new"}))
+	m.must(m.remove("default", good+"b7b9q"))
+	m.must(m.remove("default", good+"c7c9q"))
+	expectRepair(t, m, "web 10.96.0.50 80", again)
+}
+
 const toDNS = "{toCIDR: [192.0.2.53/32], toPorts: [{ports: [{port: '53'}], " + anyName + "}]}"
 
 func TestANewAddressIsAFact(t *testing.T) {

@@ -1,7 +1,7 @@
 package trial
 
 import (
-	"fmt"
+	"cmp"
 	"maps"
 	"slices"
 	"strings"
@@ -24,22 +24,22 @@ type History struct {
 	// Seen has, for each workload, the first revision at which it is known to have had an endpoint.
 	Seen map[string]log.Revision
 
-	state *fsm.State
-	view  fsm.View
-	keep  func(stream string) bool
-	last  map[string]*eventpb.EndpointUpdated // the traits of each endpoint and each workload, also after its end
-	known map[string]bool                     // all traits that each workload has had
+	state   *fsm.State
+	view    fsm.View
+	keep    func(stream string) bool
+	last    map[string]*eventpb.EndpointUpdated // the traits of each endpoint and each workload, also after its end
+	running variants
 }
 
 // NewHistory begins at an excerpt. keep says which objects matter.
 func NewHistory(excerpt *fsm.State, keep func(stream string) bool) *History {
 	h := &History{
-		Seen:  map[string]log.Revision{},
-		state: excerpt,
-		view:  excerpt.View(),
-		keep:  keep,
-		last:  map[string]*eventpb.EndpointUpdated{},
-		known: map[string]bool{},
+		Seen:    map[string]log.Revision{},
+		state:   excerpt,
+		view:    excerpt.View(),
+		keep:    keep,
+		last:    map[string]*eventpb.EndpointUpdated{},
+		running: variants{},
 	}
 	for _, e := range slices.SortedFunc(h.view.Endpoints(), func(a, b *fsm.Endpoint) int { return int(a.Created) - int(b.Created) }) {
 		h.meet(e)
@@ -166,8 +166,8 @@ func (h *History) podChange(was fsm.View, ref fsm.EndpointRef) *PodChange {
 	return c
 }
 
-// meet notes an endpoint. It returns its traits, and those of its predecessor; nil if it has none, or if its workload
-// has had these traits before. It leaves out labels that are no part of an identity, which each rollout changes.
+// meet notes an endpoint. It returns its traits, and those of its predecessor; nil if it has none, or if another pod
+// of its workload has these traits. It leaves out labels that are no part of an identity, which each rollout changes.
 func (h *History) meet(e *fsm.Endpoint) (now, before *eventpb.EndpointUpdated) {
 	now = Traits(e)
 	now.PolicyAuditMode = false // no new endpoint inherits it
@@ -179,12 +179,13 @@ func (h *History) meet(e *fsm.Endpoint) (now, before *eventpb.EndpointUpdated) {
 	}
 	name := e.Ref.String()
 	workload, lineage := workload.NameOf(name), Lineage(e.Ref)
-	key := fmt.Sprint(lineage, now.Labels, e.ServiceAccount, e.NamedPorts)
+	h.running.prune(lineage, h.view)
 	before = h.last[name]
-	if before == nil && !h.known[key] {
-		before = h.last[lineage]
+	if before == nil && h.running.find(lineage, now) == nil {
+		before = cmp.Or(h.running.newest(lineage), h.last[lineage])
 	}
-	h.last[name], h.last[lineage], h.known[key] = now, now, true
+	h.last[name], h.last[lineage] = now, now
+	h.running.set(e.Ref, now)
 	if _, ok := h.Seen[workload]; !ok {
 		h.Seen[workload] = e.Created
 	}

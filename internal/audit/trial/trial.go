@@ -54,12 +54,19 @@ func (c *Change) IsManual() bool {
 	return c.Settings != nil || (c.Node != nil && !c.Node.ByOrchestrator)
 }
 
-// Replaced returns the pods that the change begins to replace.
-func (c *Change) Replaced() []fsm.EndpointRef {
-	if c.Pod == nil {
+// Replaced returns the pods that the change begins to replace. In a later View, these include new pods with the old traits,
+// since a workload may grow during its rollout. c may be nil.
+func (c *Change) Replaced(later fsm.View) []fsm.EndpointRef {
+	if c == nil || c.Pod == nil || len(c.Pod.Replaces) == 0 {
 		return nil
 	}
-	return c.Pod.Replaces
+	all := slices.Clone(c.Pod.Replaces)
+	for _, e := range c.Carriers(later) {
+		if now := Traits(e); proto.Equal(now, threeway.Without(now, c.Pod.After, c.Pod.Before)) {
+			all = append(all, e.Ref)
+		}
+	}
+	return all
 }
 
 // PodChange is a change of an endpoint, or the first endpoint of a workload that differs from the earlier ones.
