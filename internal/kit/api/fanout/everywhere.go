@@ -3,8 +3,11 @@ package fanout
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
+	"net/http/httptrace"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"connectrpc.com/connect"
@@ -20,16 +23,20 @@ const (
 	ReachTimeout = 3 * time.Second
 	// ForceTimeout is how long a reachable node may take until a revision is in force.
 	ForceTimeout = 30 * time.Second
-	// unknownNodePause is the pause before a retry, if the other node does not know this node yet.
-	unknownNodePause = 50 * time.Millisecond
+	// retryPause is the pause before another call of a node that starts, or does not know this node yet.
+	retryPause = 50 * time.Millisecond
 )
 
 // AwaitInForce waits until a revision is in force on all reachable nodes. It returns the number of nodes that
 // enforce it, and a list of those that do not.
 func (n Nodes) AwaitInForce(ctx context.Context, revision log.Revision) (nodes uint32, behind []*varvev1.NodeBehind) {
+	return n.await(ctx, revision, ForceTimeout)
+}
+
+func (n Nodes) await(ctx context.Context, revision log.Revision, patience time.Duration) (nodes uint32, behind []*varvev1.NodeBehind) {
 	nodes = 1
 	Ask(ctx, n, func(ctx context.Context, o Node) (struct{}, error) {
-		return struct{}{}, inForceAt(ctx, varvev1connect.NewPeerServiceClient(o.HTTP, o.URL), revision)
+		return struct{}{}, inForceAt(ctx, varvev1connect.NewPeerServiceClient(o.HTTP, o.URL), revision, patience)
 	}, func(node string, _ struct{}, err error) {
 		if err == nil {
 			nodes++
@@ -41,11 +48,9 @@ func (n Nodes) AwaitInForce(ctx context.Context, revision log.Revision) (nodes u
 	return nodes, behind
 }
 
-// Behind returns the nodes that have not confirmed a revision within ReachTimeout.
+// Behind returns the nodes that have not confirmed a revision within ReachTimeout. One that is starting gets ForceTimeout.
 func (n Nodes) Behind(ctx context.Context, revision log.Revision) []*varvev1.NodeBehind {
-	ctx, cancel := context.WithTimeout(ctx, ReachTimeout)
-	defer cancel()
-	_, behind := n.AwaitInForce(ctx, revision)
+	_, behind := n.await(ctx, revision, ReachTimeout)
 	return behind
 }
 
@@ -81,30 +86,50 @@ func (n Nodes) Unconfirmed(ctx context.Context, names []string, revision log.Rev
 
 // inForceAt waits until a revision is in force on another node. To find out whether the node is reachable, it
 // first asks for revision 1, which is in force everywhere.
-func inForceAt(ctx context.Context, node varvev1connect.PeerServiceClient, revision log.Revision) error {
+func inForceAt(ctx context.Context, node varvev1connect.PeerServiceClient, revision log.Revision, patience time.Duration) error {
+	began := time.Now()
 	wait := func(revision log.Revision, most time.Duration) error {
-		ctx, cancel := context.WithTimeout(ctx, most)
-		defer cancel()
-		req := &varvev1.InForceRequest{Revision: uint64(revision)}
-		_, err := node.InForce(ctx, connect.NewRequest(req))
-		if connect.CodeOf(err) == connect.CodeUnavailable { // a node that pauses for a second loses its connections
-			_, err = node.InForce(ctx, connect.NewRequest(req))
+		for {
+			err := askInForce(ctx, node, revision, min(most, patience-time.Since(began)))
+			isStarting := errors.Is(err, errStarting)
+			if isStarting {
+				most, patience = ForceTimeout, ForceTimeout
+			}
+			mayAnswerSoon := isStarting || isUnknownNode(err)
+			if !mayAnswerSoon || time.Since(began)+2*retryPause > patience || !timing.Sleep(ctx, retryPause) {
+				return err
+			}
 		}
-		return err
 	}
-	err := wait(1, ReachTimeout)
-	end := time.Now().Add(ForceTimeout)
-	for isUnknownNode(err) && time.Now().Before(end) && timing.Sleep(ctx, unknownNodePause) {
-		err = wait(1, ReachTimeout)
-	}
-	if err != nil {
+	if err := wait(1, ReachTimeout); err != nil {
 		return fmt.Errorf("cannot be reached: %w", err)
 	}
-	began := time.Now()
-	err = wait(revision, ForceTimeout)
+	err := wait(revision, ForceTimeout)
 	if connect.CodeOf(err) == connect.CodeDeadlineExceeded {
 		waited := time.Since(began).Round(time.Second)
 		return fmt.Errorf("does not enforce revision %d after %s; `varve node list` shows its revision", revision, waited)
+	}
+	return err
+}
+
+// errStarting is the error of a node whose cluster port is open before its API. That is also the case while it gets a vote.
+var errStarting = errors.New("its agent accepts connections, but does not answer yet")
+
+// askInForce calls twice if need be, since a node that pauses for a second loses its connections.
+func askInForce(ctx context.Context, node varvev1connect.PeerServiceClient, revision log.Revision, most time.Duration) error {
+	ctx, cancel := context.WithTimeout(ctx, most)
+	defer cancel()
+	var connected atomic.Bool
+	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { connected.Store(true) }})
+	req := &varvev1.InForceRequest{Revision: uint64(revision)}
+	_, err := node.InForce(ctx, connect.NewRequest(req))
+	if connect.CodeOf(err) != connect.CodeUnavailable {
+		return err
+	}
+	connected.Store(false)
+	_, err = node.InForce(ctx, connect.NewRequest(req))
+	if connect.CodeOf(err) == connect.CodeUnavailable && connected.Load() && !connect.IsWireError(err) {
+		return errStarting
 	}
 	return err
 }

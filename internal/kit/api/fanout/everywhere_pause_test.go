@@ -3,6 +3,7 @@ package fanout
 import (
 	"context"
 	"errors"
+	"net/http/httptrace"
 	"testing"
 
 	"connectrpc.com/connect"
@@ -15,11 +16,16 @@ import (
 type pausingNode struct {
 	varvev1connect.PeerServiceClient
 	lose int
+	// accepts says that each call gets a connection first.
+	accepts bool
 }
 
 func (n *pausingNode) InForce(
-	context.Context, *connect.Request[varvev1.InForceRequest],
+	ctx context.Context, _ *connect.Request[varvev1.InForceRequest],
 ) (*connect.Response[varvev1.InForceResponse], error) {
+	if trace := httptrace.ContextClientTrace(ctx); trace != nil && n.accepts {
+		trace.GotConn(httptrace.GotConnInfo{})
+	}
 	if n.lose > 0 {
 		n.lose--
 		return nil, connect.NewError(connect.CodeUnavailable, errors.New("http2: client connection lost"))
@@ -28,10 +34,16 @@ func (n *pausingNode) InForce(
 }
 
 func TestOneLostConnectionIsNoDeadNode(t *testing.T) {
-	if err := inForceAt(t.Context(), &pausingNode{lose: 1}, 5); err != nil {
+	if err := inForceAt(t.Context(), &pausingNode{lose: 1}, 5, ReachTimeout); err != nil {
 		t.Error(err)
 	}
-	if err := inForceAt(t.Context(), &pausingNode{lose: 2}, 5); err == nil {
+	if err := inForceAt(t.Context(), &pausingNode{lose: 2}, 5, ReachTimeout); err == nil {
 		t.Error("a node that stays away has confirmed")
+	}
+}
+
+func TestAStartingNodeIsWaitedFor(t *testing.T) {
+	if err := inForceAt(t.Context(), &pausingNode{lose: 7, accepts: true}, 5, ReachTimeout); err != nil {
+		t.Error(err)
 	}
 }
