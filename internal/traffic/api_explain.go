@@ -284,21 +284,16 @@ func (s *Service) stillRefused(
 	return ended, err
 }
 
-// enforcementNotes say where a node's enforcement mode decides an answer.
+// enforcementNotes name the ends that only their node's enforcement mode isolates.
 func enforcementNotes(a *verdict.Answer) (notes []finding.Finding) {
-	add := func(kind finding.Kind[finding.Enforcement], subject verdict.Party, mode fsm.Enforcement) {
-		notes = append(notes, finding.Enforcement{Kind: kind, Subject: subject.String(), Setting: mode.Setting()})
+	add := func(subject verdict.Party) {
+		notes = append(notes, finding.Enforcement{Kind: finding.AlwaysEnforced, Subject: subject.String(), Setting: fsm.EnforceAlways.Setting()})
 	}
-	for _, end := range []struct {
-		reason  verdict.Reason
-		subject verdict.Party
-	}{{a.Egress.Reason, a.From}, {a.Ingress.Reason, a.To}} {
-		if end.reason == verdict.AlwaysEnforced {
-			add(finding.AlwaysEnforced, end.subject, fsm.EnforceAlways)
-		}
-		if end.reason == verdict.NeverEnforced && a.Allowed() {
-			add(finding.NeverEnforced, end.subject, fsm.EnforceNever)
-		}
+	if a.Egress.Reason == verdict.AlwaysEnforced {
+		add(a.From)
+	}
+	if a.Ingress.Reason == verdict.AlwaysEnforced {
+		add(a.To)
 	}
 	return notes
 }

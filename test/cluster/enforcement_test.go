@@ -77,6 +77,7 @@ func TestEnforcementModes(t *testing.T) {
 	w.isolated(b, a) // n1 still enforces
 	w.Prints(n1, "policy verdict --from a --to b --port 80", "not enforced: its node has "+never)
 	w.Prints(n1, fmt.Sprint("policy verdict --from a --to b --port 80 --at ", status.Revision), always)
+	w.Prints(n1, "audit why --from a --to b --port 80", "No policy is enforced for default/b")
 	w.Prints(n1, "audit why -o wide --from a --to b --port 80", "from denied to allowed", "ingress: node n2 has "+never)
 	w.Prints(n2, "status --verify -o wide", "NO POLICY IS ENFORCED on this node")
 	w.Prints(n1, "status -o wide", "NO POLICY IS ENFORCED on 1 of the other nodes")

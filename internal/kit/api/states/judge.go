@@ -61,7 +61,22 @@ func (r *Reader) besideLog(ctx context.Context, view fsm.View, a *verdict.Answer
 	if isPresent && len(gaps) == 0 {
 		gaps = r.nodesBehind(ctx, view, a)
 	}
-	return finding.Of(gaps...)
+	return append(finding.Of(gaps...), neverEnforced(a)...)
+}
+
+// neverEnforced names the ends of an allowed connection whose node ignores all policies.
+func neverEnforced(a *verdict.Answer) (all []finding.Finding) {
+	add := func(subject verdict.Party) {
+		f := finding.Enforcement{Kind: finding.NeverEnforced, Subject: subject.String(), Setting: fsm.EnforceNever.Setting()}
+		all = append(all, f)
+	}
+	if a.Allowed() && a.Egress.Reason == verdict.NeverEnforced {
+		add(a.From)
+	}
+	if a.Allowed() && a.Ingress.Reason == verdict.NeverEnforced {
+		add(a.To)
+	}
+	return all
 }
 
 // Stale returns a gap if this node does not get the new events of its cluster.
