@@ -43,10 +43,12 @@ func allowance(caller string) int {
 		// This one reads at most 513 nodes for an event.
 		"service.entryNodes": 513 * 20,
 		// These pause for 10 ms a row; at this size they come once or twice. One more for each event about a node would be too many.
-		"config.(*Config).RunningNeeds":  3 * 760,
+		"doctor.RunningNeeds":            3 * 760,
 		"fsm.View.CheckPools":            3 * 760,
 		"overlay.(*Tunnel).followNodes":  2 * 760,
 		"overlay.(*Tunnel).routeOverlay": 2 * 2 * 760,
+		// A node's first dropped packet builds this index.
+		"flows.(*Explainer).follow": 751 * podsOfApp,
 		// Each of the two scrapes asks all nodes for their outages.
 		"audit.(*OutageService).List": 2 * 760,
 		// Each scrape may replay the first node that leaves.

@@ -128,8 +128,9 @@ func TestNodesCompare(t *testing.T) {
 
 	w.nodes[1].Agent.Kill()
 	w.nodes[2].Agent.Kill()
-	if out, err := n1.Varve(t.Context(), "log", "verify", "--peers"); err == nil || strings.Count(out, "cannot be compared") != 2 || strings.Contains(out, "wrong one") {
-		t.Errorf("the others do not answer, which must not count against this node: %v\n%s", err, out)
+	out, code := w.exitOf(n1, "log", "verify", "--peers")
+	if code != 4 || strings.Count(out, "could not run") != 2 || strings.Contains(out, "wrong one") {
+		t.Errorf("the others do not answer, which must not count against this node: exit code %d\n%s", code, out)
 	}
 }
 

@@ -197,11 +197,7 @@ func (w *threeServers) isSkippedWhileBroken() {
 	for name, broken := range map[string]func(bool) error{"stopped": n1.Pause, "cut-off": cutOff, "unplugged": unplugged} {
 		w.Must(broken(true))
 		w.says("token create", skipped(n1))
-		out, err := w.at("namespace apply "+name, w.nodes...)
-		w.wantUnconfirmed(n1, out, err)
-		if !strings.Contains(out, skipped(n1)) {
-			w.Errorf("the apply has not skipped n1:\n%s", out)
-		}
+		w.says("namespace apply "+name, skipped(n1))
 		w.says("namespace list", skipped(n1), name)
 		w.wantEvents("namespace/"+name, 1)
 		w.Must(broken(false))
