@@ -45,7 +45,8 @@ func (s *Stored) readVoters(ctx context.Context, promoted bool) {
 		s.LostRaft = s.path("log") + " has none of them"
 	}
 	if s.LostRaft != "" && s.copied == nil { // the list in the file may be a moment behind
-		if all := s.possibleVoters(ctx); s.raft.LostEntries == nil || len(all) >= 2 {
+		hasEntries := s.raft.HasRaft && s.raft.LostEntries == nil
+		if all := s.possibleVoters(ctx); hasEntries || len(all) >= 2 {
 			s.addOthers(all)
 		}
 	}

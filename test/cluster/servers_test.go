@@ -96,7 +96,11 @@ func (w *threeServers) repeatsGetTheFirstAnswer() {
 		line += fmt.Sprintf(" -o json --request-id auto-%d", i)
 		w.Must(n3.Pause(true))
 		first, err := w.at(line, n1)
-		w.wantUnconfirmed(n3, first, err)
+		if strings.HasPrefix(line, "namespace") { // it has no endpoints, so no node needs to confirm it
+			w.Must(err)
+		} else {
+			w.wantUnconfirmed(n3, first, err)
+		}
 		w.Must(n3.Pause(false))
 		second, err := w.at(line, n3)
 		w.Must(err)
