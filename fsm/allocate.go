@@ -3,6 +3,7 @@ package fsm
 import (
 	"cmp"
 	"fmt"
+	"iter"
 	"net/netip"
 	"slices"
 
@@ -25,23 +26,16 @@ const (
 
 // allocator gives services their addresses during one event.
 type allocator struct {
-	s     *State
-	c     *change
-	pools []*VIPConfig // the oldest first
+	s *State
+	c *change
 	// full has ranges without a free address. It is valid while no service loses one.
 	full map[vip.Range]bool
-	// leftOut has the addresses of machines in the pools; nil until it is needed. It is valid as long as full.
+	// leftOut has the addresses of machines in and between the pools; nil until it is needed. It is valid as long as full.
 	leftOut map[netip.Addr]machine
 }
 
 func (s *State) allocator(c *change) *allocator {
-	byAge := func(a, b *VIPConfig) int {
-		if a.Created == b.Created {
-			return cmp.Compare(a.Set.Ref.Name, b.Set.Ref.Name)
-		}
-		return cmp.Compare(a.Created, b.Created)
-	}
-	return &allocator{s: s, c: c, pools: slices.SortedFunc(s.edgeObjects(eventpb.EdgeKind_ADDRESS_POOL), byAge)}
+	return &allocator{s: s, c: c}
 }
 
 // allocateForEvent completes the row of a service whose event is applied. old is its previous row.
@@ -124,13 +118,6 @@ func (x *Service) asksPools() bool {
 	return isLoadBalancer && len(x.Set.Ports) > 0 && vip.HasClass(x.Set, vip.ClassL2, vip.ClassBGP)
 }
 
-func (al *allocator) poolOf(a netip.Addr) *VIPConfig {
-	if i := slices.IndexFunc(al.pools, func(p *VIPConfig) bool { return p.has(a) }); i >= 0 {
-		return al.pools[i]
-	}
-	return nil
-}
-
 // allocate returns a service with the addresses that it gets. It changes neither the state nor its arguments.
 func (al *allocator) allocate(x Service, reported []netip.Addr, old *Allocation, upTo step, regain bool) Service {
 	old = cmp.Or(old, new(Allocation))
@@ -140,12 +127,12 @@ func (al *allocator) allocate(x Service, reported []netip.Addr, old *Allocation,
 			r.Released = append(r.Released, lost)
 		}
 	}
-	served := x.asksPools() && len(al.pools) > 0
+	served := x.asksPools() && tree(al.s.poolsByAge).Len() > 0
 	wanted, invalid := vip.Wanted(x.Set)
 	r.wanted = wanted
 	for _, had := range old.Pooled {
 		switch {
-		case al.poolOf(had.Addr) == nil:
+		case al.s.poolAt(had.Addr) == nil:
 			r.Released = append(r.Released, AllocatedAddress{had.Addr, al.c.rev, al.c.now, had.Adopted})
 		case served && r.suits(had.Addr) && r.obstacle(had.Addr, true, had.Adopted) == nil:
 			r.Pooled = append(r.Pooled, had)
@@ -231,7 +218,7 @@ func (r *applicant) hasPooled(a netip.Addr) bool {
 // suits reports whether an address is in a pool, of a family of the service, and among those that it asks for, if any.
 func (r *applicant) suits(a netip.Addr) bool {
 	isWanted := len(r.wanted) == 0 || slices.Contains(r.wanted, a)
-	return r.poolOf(a) != nil && slices.ContainsFunc(r.x.ClusterIPs, sameFamily(a)) && isWanted
+	return r.s.poolAt(a) != nil && slices.ContainsFunc(r.x.ClusterIPs, sameFamily(a)) && isWanted
 }
 
 // obstacle returns a service with which this one cannot share an address, or nil.
@@ -279,7 +266,7 @@ func (r *applicant) adopt(served bool) {
 		case indexOfAddress(r.Pooled, a) >= 0, indexOfAddress(r.Released, a) >= 0:
 		case before.hasPooled(a) && !slices.Contains(r.wanted, a), len(r.Pooled)+len(r.others) >= maxServiceAddresses:
 			r.release(a)
-		case !served || r.poolOf(a) == nil:
+		case !served || r.s.poolAt(a) == nil:
 			r.others = append(r.others, a)
 		case r.suits(a) && !r.isLeftOut(a) && r.obstacle(a, true, true) == nil:
 			r.take(a, true)
@@ -295,7 +282,7 @@ func (r *applicant) takeWanted() {
 		if indexOfAddress(r.Pooled, a) >= 0 || slices.Contains(r.others, a) {
 			continue
 		}
-		switch pool, other := r.poolOf(a), r.obstacle(a, false, false); {
+		switch pool, other := r.s.poolAt(a), r.obstacle(a, false, false); {
 		case !slices.ContainsFunc(r.x.ClusterIPs, sameFamily(a)):
 			r.lacks("invalid_ip", "it asks for %s, but has no cluster IP of that family; change spec.ipFamilies, or the address", a)
 		case pool == nil:
@@ -335,7 +322,7 @@ func (r *applicant) takeAny() {
 		if like.Is4() {
 			family = "IPv4"
 		}
-		if ranges := r.rangesFor(like); len(ranges) == 0 {
+		if ranges := r.rangesFor(like); isEmpty(ranges) {
 			withoutPool = append(withoutPool, family)
 		} else if a, ok := r.find(ranges); ok {
 			r.take(a, false)
@@ -348,25 +335,36 @@ func (r *applicant) takeAny() {
 	}
 }
 
-// rangesFor returns the ranges from which the service may get an address in the family of another.
-func (r *applicant) rangesFor(like netip.Addr) (out []vip.Range) {
-	for _, p := range r.pools {
-		if p.Set.Pool.Disabled || !vip.SelectsService(p.Set.Pool.ServiceSelector, r.x.Set) {
-			continue
+// rangesFor yields the ranges from which the service may get an address in the family of another, the oldest pool first.
+func (r *applicant) rangesFor(like netip.Addr) iter.Seq[vip.Range] {
+	return func(yield func(vip.Range) bool) {
+		if _, ok := r.s.poolSpan(like); !ok {
+			return
 		}
-		for _, block := range p.ranges {
-			if block.First.Is4() == like.Is4() {
-				out = append(out, block)
+		for p := range r.s.oldestPools() {
+			if p.Set.Pool.Disabled || !vip.SelectsService(p.Set.Pool.ServiceSelector, r.x.Set) {
+				continue
+			}
+			for _, block := range p.ranges {
+				if block.First.Is4() == like.Is4() && !yield(block) {
+					return
+				}
 			}
 		}
 	}
-	return out
+}
+
+func isEmpty(ranges iter.Seq[vip.Range]) bool {
+	for range ranges {
+		return false
+	}
+	return true
 }
 
 // find returns an address that the service can share, or else the first free one.
-func (r *applicant) find(ranges []vip.Range) (netip.Addr, bool) {
+func (r *applicant) find(ranges iter.Seq[vip.Range]) (netip.Addr, bool) {
 	if vip.SharingKey(r.x.Set) != "" {
-		for _, block := range ranges {
+		for block := range ranges {
 			for a := range r.s.claimedIn(block) {
 				if r.obstacle(a, false, false) == nil {
 					return a, true
@@ -374,7 +372,7 @@ func (r *applicant) find(ranges []vip.Range) (netip.Addr, bool) {
 			}
 		}
 	}
-	for _, block := range ranges {
+	for block := range ranges {
 		if r.full[block] {
 			continue
 		}

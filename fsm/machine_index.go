@@ -55,10 +55,7 @@ func (t *tables) machineAddresses(r vip.Range) iter.Seq[netip.Addr] {
 		for from := r.First; t.corrected(CorrectionPoolsAroundNodes) && r.Contains(from); {
 			var a netip.Addr
 			tree(t.machineAddrs).Ascend(blockKey(from), func(key, _ string) bool {
-				a = netip.AddrFrom16([16]byte([]byte(key[1:blockKeyBytes])))
-				if key[0] == '4' {
-					a = a.Unmap()
-				}
+				a = addressIn(key)
 				return false
 			})
 			if !r.Contains(a) || !yield(a) {

@@ -57,6 +57,7 @@ var indexList = []index{
 	indexAt(defaultDegree, func(t *tables) *sorted[string, struct{}] { return &t.policiesWithRefs }),
 	indexAt(defaultDegree, func(t *tables) *sorted[string, int] { return &t.dnsAddrCount }),
 	indexAt(defaultDegree, func(t *tables) *sorted[string, string] { return &t.poolBlocks }),
+	indexAt(defaultDegree, func(t *tables) *sorted[string, *VIPConfig] { return &t.poolsByAge }),
 	indexAt(defaultDegree, func(t *tables) *sorted[string, string] { return &t.hostPorts }),
 	indexAt(defaultDegree, func(t *tables) *sorted[string, struct{}] { return &t.nodeServices }),
 	indexAt(defaultDegree, func(t *tables) *sorted[string, string] { return &t.machineAddrs }),

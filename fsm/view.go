@@ -70,20 +70,21 @@ type tables struct {
 	exports     table[string, Export]   // by Export.key
 
 	// These indexes follow from the rows above. A State that continues from a View needs them.
-	servers          sorted[string, string]   // name of each node that has not left, by ServerID
-	owners           sorted[string, owner]    // the owner of each address
-	hostPorts        sorted[string, string]   // keys of the endpoints with host ports; see hostPortKey
-	private          sorted[string, string]   // keys of the endpoints with a private address, by addressKey and key
-	byLabels         sorted[string, uint32]   // number of an identity, by labelKey
-	released         sorted[string, uint32]   // identities without endpoints, by releasedKey: the oldest first
-	remoteIdentities int                      // number of identities of other clusters
-	selectorServices sorted[string, struct{}] // services with a selector, by ServiceRef.key
-	policiesWithRefs sorted[string, struct{}] // policies that refer to services or groups, by policyKey
-	poolBlocks       sorted[string, string]   // last address of each block of a pool, by its first one and the pool
-	nodeServices     sorted[string, struct{}] // services whose rows depend on labels or modes of nodes, by ServiceRef.key
-	machineAddrs     sorted[string, string]   // names of the nodes that list an address; see machineKeys
-	announcersOf     sorted[string, string]   // addressKey of each announcer, by its node and that key
-	dnsAddrCount     sorted[string, int]      // number of addresses under all names of an endpoint
+	servers          sorted[string, string]     // name of each node that has not left, by ServerID
+	owners           sorted[string, owner]      // the owner of each address
+	hostPorts        sorted[string, string]     // keys of the endpoints with host ports; see hostPortKey
+	private          sorted[string, string]     // keys of the endpoints with a private address, by addressKey and key
+	byLabels         sorted[string, uint32]     // number of an identity, by labelKey
+	released         sorted[string, uint32]     // identities without endpoints, by releasedKey: the oldest first
+	remoteIdentities int                        // number of identities of other clusters
+	selectorServices sorted[string, struct{}]   // services with a selector, by ServiceRef.key
+	policiesWithRefs sorted[string, struct{}]   // policies that refer to services or groups, by policyKey
+	poolBlocks       sorted[string, string]     // last address of each block of a pool, by its first one and the pool
+	poolsByAge       sorted[string, *VIPConfig] // each pool, by ageKey: the oldest first
+	nodeServices     sorted[string, struct{}]   // services whose rows depend on labels or modes of nodes, by ServiceRef.key
+	machineAddrs     sorted[string, string]     // names of the nodes that list an address; see machineKeys
+	announcersOf     sorted[string, string]     // addressKey of each announcer, by its node and that key
+	dnsAddrCount     sorted[string, int]        // number of addresses under all names of an endpoint
 
 	journal
 

@@ -6,8 +6,6 @@ import (
 	"fmt"
 	"iter"
 	"maps"
-	"net/netip"
-	"slices"
 	"strings"
 
 	"google.golang.org/protobuf/proto"
@@ -35,10 +33,6 @@ type VIPConfig struct {
 
 // String is the kind and the name, such as "pool/lan".
 func (o *VIPConfig) String() string { return vip.Name(o.Set.Ref) }
-
-func (o *VIPConfig) has(a netip.Addr) bool {
-	return slices.ContainsFunc(o.ranges, func(r vip.Range) bool { return r.Contains(a) })
-}
 
 // VIPConfig finds an object.
 func (v View) VIPConfig(kind eventpb.EdgeKind, name string) (*VIPConfig, bool) {
@@ -150,7 +144,8 @@ func (s *State) setEdge(c *change, o VIPConfig) {
 
 func (s *State) putEdge(o VIPConfig) {
 	s.note(Change{Kind: ChangeEdge, name: o.String()})
-	s.indexBlocks(o.String(), o.ranges)
+	s.unindexPool(o.String())
+	s.indexPool(&o)
 	put(s, s.edge, &s.write.edge, o.String(), o)
 }
 
@@ -161,7 +156,7 @@ func (s *State) edgeDeleted(c *change, p *eventpb.EdgeDeleted) error {
 	}
 	s.note(Change{Kind: ChangeEdge, name: key})
 	s.noteAdvertised(key)
-	s.indexBlocks(key, nil)
+	s.unindexPool(key)
 	remove(s, s.edge, &s.write.edge, key)
 	if p.Ref.Kind == eventpb.EdgeKind_ADDRESS_POOL {
 		s.reallocateAll(c)

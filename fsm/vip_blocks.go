@@ -1,10 +1,14 @@
 package fsm
 
 import (
+	"encoding/binary"
+	"iter"
 	"net/netip"
 	"slices"
+	"strings"
 
 	"github.com/varve-net/varve/fsm/vip"
+	"github.com/varve-net/varve/log/eventpb"
 )
 
 // blockKeyBytes is the length of a [blockKey].
@@ -19,16 +23,75 @@ func blockKey(a netip.Addr) string {
 	return family + string(bytes[:])
 }
 
-// indexBlocks replaces the blocks of the pool with a key in poolBlocks. Call it before the row changes.
-func (s *State) indexBlocks(key string, blocks []vip.Range) {
-	if old, ok := lookup(s.edge, key); ok {
-		for _, r := range old.ranges {
-			tree(s.poolBlocks).Delete(blockKey(r.First) + key)
-		}
+// addressIn returns the address with whose [blockKey] a key begins.
+func addressIn(key string) netip.Addr {
+	a := netip.AddrFrom16([16]byte([]byte(key[1:blockKeyBytes])))
+	if key[0] == '4' {
+		return a.Unmap()
 	}
-	for _, r := range blocks {
+	return a
+}
+
+// ageKey sorts pools by their first revision, and then by name.
+func ageKey(pool *VIPConfig) string {
+	return string(binary.BigEndian.AppendUint64(nil, uint64(pool.Created))) + pool.Set.Ref.Name
+}
+
+// indexPool adds an object to poolsByAge and poolBlocks, if it is a pool.
+func (s *State) indexPool(o *VIPConfig) {
+	if o.Set.Ref.Kind != eventpb.EdgeKind_ADDRESS_POOL {
+		return
+	}
+	key := o.String()
+	tree(s.poolsByAge).Set(ageKey(o), o)
+	for _, r := range o.ranges {
 		tree(s.poolBlocks).Set(blockKey(r.First)+key, blockKey(r.Last))
 	}
+}
+
+// unindexPool undoes indexPool for the stored object with a key. Call it before the row changes.
+func (s *State) unindexPool(key string) {
+	old, ok := lookup(s.edge, key)
+	if !ok || old.Set.Ref.Kind != eventpb.EdgeKind_ADDRESS_POOL {
+		return
+	}
+	tree(s.poolsByAge).Delete(ageKey(old))
+	for _, r := range old.ranges {
+		tree(s.poolBlocks).Delete(blockKey(r.First) + key)
+	}
+}
+
+// oldestPools yields all pools, the oldest first.
+func (t *tables) oldestPools() iter.Seq[*VIPConfig] {
+	return func(yield func(*VIPConfig) bool) {
+		tree(t.poolsByAge).Scan(func(_ string, pool *VIPConfig) bool { return yield(pool) })
+	}
+}
+
+// poolAt returns the pool with a block that contains an address, or nil.
+func (t *tables) poolAt(a netip.Addr) (pool *VIPConfig) {
+	at := blockKey(a)
+	tree(t.poolBlocks).Descend(at+"\xff", func(key, last string) bool {
+		if a.IsValid() && last >= at {
+			pool, _ = lookup(t.edge, key[blockKeyBytes:])
+		}
+		return false
+	})
+	return pool
+}
+
+// poolSpan returns the smallest range that covers all pools in the family of an address, or false if it has none.
+func (t *tables) poolSpan(like netip.Addr) (span vip.Range, ok bool) {
+	family := blockKey(like)[:1]
+	tree(t.poolBlocks).Ascend(family, func(key, _ string) bool {
+		span.First, ok = addressIn(key), strings.HasPrefix(key, family)
+		return false
+	})
+	tree(t.poolBlocks).Descend(family+strings.Repeat("\xff", blockKeyBytes), func(_, last string) bool {
+		span.Last = addressIn(last)
+		return false
+	})
+	return span, ok
 }
 
 // overlapsPools reports whether a pool overlaps another one. The stored pools must not overlap each other, which

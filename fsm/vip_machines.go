@@ -110,8 +110,10 @@ func (t *tables) machineAt(a netip.Addr) (machine, bool) {
 func (al *allocator) isLeftOut(a netip.Addr) bool {
 	if al.leftOut == nil {
 		var ranges []vip.Range
-		for _, p := range al.pools {
-			ranges = append(ranges, p.ranges...)
+		for _, like := range []netip.Addr{netip.IPv4Unspecified(), netip.IPv6Unspecified()} {
+			if span, ok := al.s.poolSpan(like); ok {
+				ranges = append(ranges, span)
+			}
 		}
 		al.leftOut = al.s.leftOut(ranges...)
 	}

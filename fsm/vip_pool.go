@@ -13,15 +13,14 @@ import (
 
 // PoolOf returns the pool that has an address. A pool does not have those that it leaves out for nodes and gateways.
 func (v View) PoolOf(a netip.Addr) (*VIPConfig, bool) {
-	for p := range v.VIPConfigs(eventpb.EdgeKind_ADDRESS_POOL) {
-		if p.has(a) {
-			if _, leftOut := v.tables().machineAt(a); leftOut {
-				break
-			}
-			return p, true
-		}
+	pool := v.tables().poolAt(a)
+	if pool == nil {
+		return nil, false
 	}
-	return nil, false
+	if _, leftOut := v.tables().machineAt(a); leftOut {
+		return nil, false
+	}
+	return pool, true
 }
 
 // PoolUsage returns how many addresses a pool has, and at how many of them there is a service. Those that it
