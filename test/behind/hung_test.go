@@ -21,7 +21,7 @@ var readerArgs = map[string]string{
 	"audit replay": "OLD-POLICY", "audit why": "--from a --to b --port 80", "bugtool": "-f OUT", "diff": "OLD-POLICY", "get": "policies",
 	"endpoint get": "old", "log backup": "OUT", "log export": "-f OUT", "log follow": "OUT", "policy diff": "OLD-POLICY NEW-POLICY",
 	"policy get": "old", "policy validate": "OLD-POLICY", "policy verdict": "--from a --to b --port 80",
-	"service get": "old", "snapshot save": "-f OUT",
+	"service get": "old", "snapshot save": "-f OUT", "audit reach": "--to old", "guard": "-- true",
 }
 
 // outlasting are the readers that do their work without an agent, or that wait for it.

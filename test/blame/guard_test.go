@@ -47,6 +47,10 @@ func newGuardedPair(t *testing.T, nodes int) *guardedPair {
 		p.nodes = append(p.nodes, m)
 	}
 	last := p.nodes[nodes-1]
+	if nodes == 3 { // a node restarts to get its vote
+		p.Eventually("three voters", func(ctx context.Context) error { return hasVoters(ctx, p.nodes[0], nodes) })
+		p.Ready(last)
+	}
 	web, addr := p.ConnectByAPI(last, "web", map[string]string{"app": "web"})
 	p.from, _ = p.ConnectByAPI(last, "client", map[string]string{"app": "client"})
 	p.to = netip.AddrPortFrom(addr, 8080)
@@ -154,7 +158,6 @@ func TestAGuardOutlivesItsCommand(t *testing.T) {
 func TestAGuardOutlivesItsLeader(t *testing.T) {
 	p := newGuardedPair(t, 3)
 	n1, n2, n3 := p.nodes[0], p.nodes[1], p.nodes[2]
-	p.Eventually("three voters", func(ctx context.Context) error { return hasVoters(ctx, n1, 3) })
 	rare, _ := p.ConnectByAPI(n3, "rare", map[string]string{"app": "rare"})
 	dial := func(context.Context) error { return rare.ExchangeTCP(p.to, dialLimit) }
 	p.Eventually("the rare connection", dial)
