@@ -54,6 +54,7 @@ type Client struct {
 	BGP        varvev1connect.BGPServiceClient
 	Tables     varvev1connect.TableServiceClient
 	Outages    varvev1connect.OutageServiceClient
+	Reach      varvev1connect.ReachServiceClient
 	Undo       varvev1connect.UndoServiceClient
 	Objects    varvev1connect.ObjectServiceClient // applies manifests of all kinds as one change
 	// Certificates makes and revokes certificates for calls over TCP.
@@ -199,6 +200,7 @@ func New(address string, opts ...Option) (*Client, error) {
 		Traffic:      varvev1connect.NewTrafficServiceClient(h, url, c...),
 		WhatIf:       varvev1connect.NewWhatIfServiceClient(h, url, c...),
 		Outages:      varvev1connect.NewOutageServiceClient(h, url, c...),
+		Reach:        varvev1connect.NewReachServiceClient(h, url, c...),
 		Undo:         varvev1connect.NewUndoServiceClient(h, url, c...),
 		Tables:       varvev1connect.NewTableServiceClient(h, url, c...),
 		BGP:          varvev1connect.NewBGPServiceClient(h, url, c...),

@@ -113,3 +113,11 @@ func checkStream(e *eventpb.Event, kind log.Kind) error {
 	}
 	return nil
 }
+
+// Event returns the decoded event, or nil if the bytes are none. It is valid until the next call of Decode. Do not change it.
+func (d *Decoded) Event() *eventpb.Event {
+	if d.err != nil {
+		return nil
+	}
+	return d.event
+}

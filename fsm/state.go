@@ -60,6 +60,10 @@ func (s *State) View() View {
 	return View{s.freeze()}
 }
 
+// Peek returns the present state without the cost of [State.View]. The result and its rows are valid only until the
+// next event, and only for the writer. Its digests mean nothing.
+func (s *State) Peek() View { return View{&s.tables} }
+
 // change is an event on its way through Apply.
 type change struct {
 	event *eventpb.Event

@@ -320,6 +320,15 @@ func (p *Pairs) groupOf(d policy.Direction, subject *fsm.Endpoint, node *fsm.Nod
 	return by.groups[d], nil
 }
 
+// Selecting returns at least the policies that select an endpoint of this cluster, in order. Do not change the result.
+func (p *Pairs) Selecting(subject *fsm.Endpoint) ([]*fsm.Policy, error) {
+	by, err := p.selectedBy(subject, nil)
+	if err != nil {
+		return nil, err
+	}
+	return by.policies, nil
+}
+
 // selectedBy returns the entry of a subject.
 func (p *Pairs) selectedBy(subject *fsm.Endpoint, node *fsm.Node) (*selectedBy, error) {
 	namespace, key := subject.Ref.Namespace, subjectID{identity: subject.Identity}

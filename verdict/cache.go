@@ -18,10 +18,13 @@ const maxKept = 200_000
 // those of [Ask]. Ids and events may belong to other endpoints that no rule can tell from the parties. A Cache is not
 // safe for concurrent use.
 type Cache struct {
-	view     fsm.View
-	pairs    projections.Pairs
-	sides    map[sideKey]*Side
-	requests map[string]*requestRules
+	view      fsm.View
+	pairs     projections.Pairs
+	sides     map[sideKey]*Side
+	requests  map[string]*requestRules
+	open      map[openKey]*Openings
+	joined    map[[2]*Openings]*Openings
+	openEpoch int // of pairs, when the last two were emptied
 
 	epoch int                   // of pairs, for which the next two are valid
 	nodes map[netip.Addr]string // all addresses of nodes, with the node's name if other nodes know the address
@@ -44,13 +47,23 @@ type hostKey struct {
 
 // NewCache returns a Cache. The caller must call [Cache.Follow] before the first question.
 func NewCache() *Cache {
-	return &Cache{sides: map[sideKey]*Side{}, requests: map[string]*requestRules{}}
+	return &Cache{
+		sides:    map[sideKey]*Side{},
+		requests: map[string]*requestRules{},
+		open:     map[openKey]*Openings{},
+		joined:   map[[2]*Openings]*Openings{},
+	}
 }
 
 // Follow makes v the View of later questions.
 func (c *Cache) Follow(v fsm.View) {
 	c.view = v
 	c.pairs.Follow(v)
+	if c.openEpoch != c.pairs.Epoch() { // the keys would keep tables that pairs has dropped
+		c.openEpoch = c.pairs.Epoch()
+		clear(c.open)
+		clear(c.joined)
+	}
 }
 
 // NodeAt returns the name of the node of this cluster that has an address; "" if there is none.
@@ -135,7 +148,8 @@ func (c *Cache) side(d policy.Direction, q *Question) (*Side, error) {
 	case subject.Endpoint != nil && isMulticast(other.Addr):
 		return &Side{Reason: multicast}, nil
 	case subject.Endpoint != nil && policy.IsPortless(q.Protocol):
-		return new(portlessSide(c.view, d, e, other, other.Addr, q.Protocol)), nil
+		s, err := c.portless(d, e, other, q.Protocol)
+		return &s, err
 	}
 	pair, peer, err := c.pairs.Of(d, e, other.Endpoint, other.Addr)
 	if err != nil {
@@ -157,8 +171,27 @@ func (c *Cache) side(d policy.Direction, q *Question) (*Side, error) {
 	return &s, err
 }
 
+func (c *Cache) portless(d policy.Direction, e *fsm.Endpoint, other Party, protocol uint8) (Side, error) {
+	policies, err := c.pairs.Selecting(e)
+	return decider{view: c.view, policies: slices.Values(policies)}.portlessSide(d, e, other, other.Addr, protocol), err
+}
+
 // Reach is [Reach] at the View of the Cache.
-func (c *Cache) Reach(q Question) (*Answer, error) { return resolver{c.view, c.ask}.families(q) }
+func (c *Cache) Reach(q Question) (*Answer, error) {
+	return resolver{view: c.view, ask: c.ask}.families(q)
+}
+
+// Backends returns the answer for each backend that a client may get at a frontend, at whichever node its packets arrive. So it does
+// not matter who announces the address. The errors are those of [Reach].
+func (c *Cache) Backends(from Party, x *fsm.Service, f fsm.Frontend) ([]*Answer, error) {
+	r := resolver{view: c.view, ask: c.ask, atAnyNode: true}
+	q := Question{From: from, To: Party{Service: x.Ref}, Protocol: f.Protocol, Port: f.Port}
+	a, err := r.service(q, x, r.clientOf(from), []fsm.Frontend{f})
+	if err != nil {
+		return nil, err
+	}
+	return Backends(a), nil
+}
 
 // ask is [Ask] for a destination that is neither a DNS name nor a service.
 func (c *Cache) ask(q Question) (*Answer, error) {

@@ -94,7 +94,7 @@ func (r resolver) entryOf(q Question, x *fsm.Service, c client, f fsm.Frontend) 
 		return entry{nodes: []*fsm.Node{n}}
 	}
 	var e entry
-	if c.scope == abi.ScopeOutside && f.Kind != fsm.FrontendNode {
+	if c.scope == abi.ScopeOutside && f.Kind != fsm.FrontendNode && !r.atAnyNode {
 		e = r.announcers(q, x, f)
 		if len(e.nodes) > 0 {
 			return e

@@ -56,6 +56,15 @@ func hasAddress(n *fsm.Node, a netip.Addr) bool {
 // dhcpPorts are the destination ports of a node that is a DHCP client, for each direction.
 var dhcpPorts = [2][]uint16{policy.Egress: {67, 547}, policy.Ingress: {68, 546}}
 
+// neighbourDiscoveryAndMLD are types of ICMPv6.
+var neighbourDiscoveryAndMLD = []uint16{130, 131, 132, 133, 134, 135, 136, 137, 143}
+
+// peerPort returns the port at which other nodes reach a node's agent.
+func peerPort(n *fsm.Node) (uint16, bool) {
+	port, err := strconv.ParseUint(n.PeerAddress[strings.LastIndexByte(n.PeerAddress, ':')+1:], 10, 16)
+	return uint16(port), err == nil
+}
+
 // isPeerNode reports whether other is another node, of this cluster or of a connected one.
 func isPeerNode(view fsm.View, node string, other Party, addr netip.Addr) bool {
 	if !addr.IsValid() {
@@ -86,13 +95,15 @@ func isAlwaysOpen(view fsm.View, node string, d policy.Direction, other Party, a
 		return slices.Contains(dhcpPorts[d], q.Port) || (!strict && slices.Contains(dhcpPorts[1-d], q.Port))
 	case policy.ProtoTCP:
 		n, ok := view.Node(node)
-		if !ok || !strings.HasSuffix(n.PeerAddress, ":"+strconv.Itoa(int(q.Port))) {
+		if !ok {
+			return false
+		}
+		if port, has := peerPort(n); !has || port != q.Port {
 			return false
 		}
 		admitsAnybody := d == policy.Ingress && OpenFor(view, cmp.Or(q.TimeNS, view.TimeNS())) != ""
 		return !strict || admitsAnybody || isPeerNode(view, node, other, addr)
 	case policy.ProtoICMP, policy.ProtoICMPv6:
-		neighbourDiscoveryAndMLD := []uint16{130, 131, 132, 133, 134, 135, 136, 137, 143}
 		if q.Protocol == policy.ProtoICMPv6 && slices.Contains(neighbourDiscoveryAndMLD, q.Port) {
 			return true
 		}

@@ -21,10 +21,41 @@ var notOfMachines = []netip.Prefix{
 	netip.MustParsePrefix("ff00::/8"),
 }
 
+// Range has the addresses of a prefix that are outside the cluster, and in no narrower Range.
+type Range struct {
+	Prefix netip.Prefix
+	Addr   netip.Addr // one of them
+	// HasParts says that a narrower prefix was named.
+	HasParts bool
+}
+
 // worldMembers returns one address for each range that a rule names, outside the narrower ranges and the cluster.
 func worldMembers(view fsm.View, q Question, a *Answer) (all []member) {
-	inside := slices.Concat(notOfMachines, clusterRanges(view))
-	named := namedRanges(view, a)
+	inside := clusterRanges(view)
+	for e := range view.AllEndpoints() { // EndpointAt does not find private addresses
+		if e.Private() {
+			inside = append(inside, validRanges([]netip.Prefix{only(e.IPv4), only(e.IPv6)})...)
+		}
+	}
+	for _, r := range worldRanges(view, namedRanges(view, a), inside) {
+		name := r.Prefix.String()
+		if r.HasParts {
+			name = "the rest of " + name
+		}
+		if hasFamily(view, q, a, r.Addr.Is6()) {
+			all = append(all, member{Party{Addr: r.Addr}, name})
+		}
+	}
+	return all
+}
+
+// WorldRanges divides the world by some prefixes. The result is sorted, with wider prefixes first. It lacks those without an address.
+func WorldRanges(view fsm.View, named []netip.Prefix) []Range {
+	return worldRanges(view, validRanges(named), clusterRanges(view))
+}
+
+func worldRanges(view fsm.View, named, inside []netip.Prefix) (all []Range) {
+	inside = append(inside, notOfMachines...)
 	for _, everything := range []netip.Addr{netip.IPv4Unspecified(), netip.IPv6Unspecified()} {
 		named = append(named, netip.PrefixFrom(everything, 0))
 	}
@@ -44,40 +75,44 @@ func worldMembers(view fsm.View, q Question, a *Answer) (all []member) {
 		case skipped.Contains(p.Addr()):
 		case isInside[p]:
 			skipped = p
-		case hasFamily(view, q, a, p.Addr().Is6()):
-			if addr, ok := firstFree(p, ranges[i+1:]); ok {
-				all = append(all, member{Party{Addr: addr}, rangeName(p, ranges[i+1:], isInside)})
+		default:
+			if addr, ok := firstFree(view, p, ranges[i+1:]); ok {
+				all = append(all, Range{p, addr, hasParts(p, ranges[i+1:], isInside)})
 			}
 		}
 	}
 	return all
 }
 
-// firstFree returns the first address of a range that none of the following ranges has.
-func firstFree(p netip.Prefix, following []netip.Prefix) (netip.Addr, bool) {
-	addr := p.Addr()
-	for _, hole := range following {
-		if !p.Contains(addr) || addr.Less(hole.Addr()) {
-			break
+// firstFree returns the first address of a range that neither an endpoint nor one of the following ranges has.
+func firstFree(view fsm.View, p netip.Prefix, following []netip.Prefix) (netip.Addr, bool) {
+	for addr := p.Addr(); p.Contains(addr); {
+		if len(following) > 0 && !addr.Less(following[0].Addr()) {
+			if following[0].Contains(addr) {
+				addr = iprange.Last(following[0]).Next()
+			}
+			following = following[1:]
+			continue
 		}
-		if hole.Contains(addr) {
-			addr = iprange.Last(hole).Next()
+		if _, taken := view.EndpointAt(addr); !taken {
+			return addr, true
 		}
+		addr = addr.Next()
 	}
-	return addr, p.Contains(addr)
+	return netip.Addr{}, false
 }
 
-// rangeName says "the rest of" a range if a rule names a part of it.
-func rangeName(p netip.Prefix, following []netip.Prefix, isInside map[netip.Prefix]bool) string {
+// hasParts reports whether a rule names a part of a range.
+func hasParts(p netip.Prefix, following []netip.Prefix, isInside map[netip.Prefix]bool) bool {
 	for _, part := range following {
 		if !p.Contains(part.Addr()) {
 			break
 		}
 		if !isInside[part] {
-			return "the rest of " + p.String()
+			return true
 		}
 	}
-	return p.String()
+	return false
 }
 
 // hasFamily reports whether a question about the world can have an address family.
@@ -128,7 +163,7 @@ func appendRanges(all []netip.Prefix, p *policy.Policy) []netip.Prefix {
 	return all
 }
 
-// clusterRanges returns the addresses of nodes, pods and services. They are not the world.
+// clusterRanges returns the addresses of nodes, and the ranges for pods and services. They are not the world.
 func clusterRanges(view fsm.View) []netip.Prefix {
 	all := []netip.Prefix{view.Settings().ServiceIPv4, view.Settings().ServiceIPv6}
 	for n := range view.Nodes() {
@@ -139,9 +174,6 @@ func clusterRanges(view fsm.View) []netip.Prefix {
 		for _, addr := range slices.Concat(n.Addresses, n.LocalAddresses) {
 			all = append(all, only(addr))
 		}
-	}
-	for e := range view.AllEndpoints() {
-		all = append(all, only(e.IPv4), only(e.IPv6))
 	}
 	return validRanges(all)
 }

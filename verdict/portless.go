@@ -1,6 +1,7 @@
 package verdict
 
 import (
+	"iter"
 	"net/netip"
 	"slices"
 
@@ -38,14 +39,15 @@ func (r Reason) closesProtocol() bool {
 
 // portlessSide returns the verdict of a container's hook on a protocol without ports, as judge_portless() in
 // bpf/include/policy/policy.h does. No table has rows for it. addr is the other party's address, if it has one.
-func portlessSide(view fsm.View, d policy.Direction, e *fsm.Endpoint, other Party, addr netip.Addr, protocol uint8) Side {
+func (by decider) portlessSide(d policy.Direction, e *fsm.Endpoint, other Party, addr netip.Addr, protocol uint8) Side {
+	view := by.view
 	if addr.Is6() && policy.IsRefusedHeader(protocol) {
 		return Side{Reason: ProtocolHeader}
 	}
 	if !view.Corrected(fsm.CorrectionOtherProtocols) {
 		return Side{Reason: ProtocolNotEnabled}
 	}
-	s := portlessPolicy(view, e)
+	s := portlessPolicy(view, by.policies, e)
 	if !s.Allowed || other.Endpoint != nil {
 		return s
 	}
@@ -62,12 +64,12 @@ func portlessSide(view fsm.View, d policy.Direction, e *fsm.Endpoint, other Part
 }
 
 // portlessPolicy returns what policies and the node's modes decide about a protocol without ports.
-func portlessPolicy(view fsm.View, e *fsm.Endpoint) Side {
+func portlessPolicy(view fsm.View, policies iter.Seq[*fsm.Policy], e *fsm.Endpoint) Side {
 	mode := view.Enforcement(e.Node)
 	if mode == fsm.EnforceNever {
 		return Side{Allowed: true, Reason: NeverEnforced}
 	}
-	enforced, audited := selecting(view, e)
+	enforced, audited := selecting(view, policies, e)
 	n, known := view.Node(e.Node)
 	auditMode := e.AuditMode || (known && n.AuditMode)
 	switch {
@@ -82,12 +84,12 @@ func portlessPolicy(view fsm.View, e *fsm.Endpoint) Side {
 }
 
 // selecting returns the specs that select an endpoint: those that are enforced, and those in audit mode.
-func selecting(view fsm.View, e *fsm.Endpoint) (enforced, audited []Isolation) {
+func selecting(view fsm.View, policies iter.Seq[*fsm.Policy], e *fsm.Endpoint) (enforced, audited []Isolation) {
 	id, ok := view.Identity(e.Identity)
 	if !ok {
 		return nil, nil
 	}
-	for p := range view.Policies() {
+	for p := range policies {
 		for i := range p.Specs {
 			found := Isolation{Policy: p.Policy.Ref, Spec: i, Revision: p.Revision}
 			switch spec := &p.Specs[i]; {

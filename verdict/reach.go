@@ -52,7 +52,7 @@ func Reach(view fsm.View, tables TablesOf, q Question) (*Answer, error) {
 		}
 		return t, err
 	}
-	return resolver{view, func(q Question) (*Answer, error) { return Ask(view, once, q) }}.families(q)
+	return resolver{view: view, ask: func(q Question) (*Answer, error) { return Ask(view, once, q) }}.families(q)
 }
 
 // resolver has the steps of [Reach]. Each step ends the answer, or calls the next one.
@@ -60,6 +60,8 @@ type resolver struct {
 	view fsm.View
 	// ask is [Ask] for a destination that is neither a DNS name nor a service.
 	ask func(Question) (*Answer, error)
+	// atAnyNode says that a client outside may send its packets to each node, not only to those that announce the address.
+	atAnyNode bool
 }
 
 func (r resolver) reach(q Question) (*Answer, error) {

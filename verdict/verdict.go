@@ -267,7 +267,7 @@ func side(view fsm.View, tables TablesOf, d policy.Direction, subject, other Par
 		return Side{Reason: multicast}, nil
 	}
 	if subject.Endpoint != nil && policy.IsPortless(q.Protocol) {
-		return portlessSide(view, d, e, other, addr, q.Protocol), nil
+		return decider{view: view, policies: view.Policies()}.portlessSide(d, e, other, addr, q.Protocol), nil
 	}
 	t, err := tables(e)
 	if err != nil {

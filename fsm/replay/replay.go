@@ -10,6 +10,7 @@ import (
 
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/log"
+	"github.com/varve-net/varve/log/eventpb"
 )
 
 // batchRecords is how many records one goroutine hands to the next at once. All batches
@@ -57,6 +58,12 @@ func (b *batch) decode() {
 // chain value as the stored one. If not, the error is a *log.CorruptError. Nobody else may
 // use the state until Run returns.
 func Run(ctx context.Context, from Reader, last log.Revision, state *fsm.State) error {
+	return Observe(ctx, from, last, state, func(*log.Record, *eventpb.Event) error { return nil })
+}
+
+// Observe is [Run], and calls before with each record before it is applied. before may use the state. Its arguments are valid
+// only during the call, and the event is nil if the record has none.
+func Observe(ctx context.Context, from Reader, last log.Revision, state *fsm.State, before func(*log.Record, *eventpb.Event) error) error {
 	work, ctx := errgroup.WithContext(ctx)
 	decoders := max(1, runtime.GOMAXPROCS(0)-1)
 	under := 4 * (decoders + 1) // number of batches in flight
@@ -88,6 +95,9 @@ func Run(ctx context.Context, from Reader, last log.Revision, state *fsm.State) 
 		for b := range ordered {
 			<-b.decoded
 			for i := range b.records {
+				if err := before(&b.records[i], b.events[i].Event()); err != nil {
+					return err
+				}
 				if err := apply(state, &b.records[i], &b.events[i]); err != nil {
 					return err
 				}

@@ -26,8 +26,8 @@ func (a *Auditor) beforeListing(ctx context.Context, at log.Revision) (log.Revis
 	return at, nil
 }
 
-// continuesListing reports whether a record may stand between the events of a listing.
-func continuesListing(r *log.Record, listing recorded.Listing) bool {
+// ContinuesListing reports whether a record may stand between the events of a listing.
+func ContinuesListing(r *log.Record, listing recorded.Listing) bool {
 	if stream := string(log.PeekStream(r.Event)); log.PeekKind(r.Event) == log.KindNote && !recorded.IsRedirectStream(stream) {
 		return stream != "note/"+recorded.NoteResumed
 	}

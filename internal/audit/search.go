@@ -78,7 +78,7 @@ func (t *flipSearch) follow() {
 
 // record applies the next record.
 func (t *flipSearch) record(ctx context.Context, r *log.Record) error {
-	inListing := t.listing != recorded.NotListed && continuesListing(r, t.listing)
+	inListing := t.listing != recorded.NotListed && ContinuesListing(r, t.listing)
 	if t.pending != nil && !inListing && !t.group.Same(restore.GroupOf(r)) {
 		if err := t.flush(); err != nil {
 			return err

@@ -32,6 +32,7 @@ import (
 	"github.com/varve-net/varve/internal/nodes"
 	"github.com/varve-net/varve/internal/policies"
 	"github.com/varve-net/varve/internal/proxy"
+	"github.com/varve-net/varve/internal/reach"
 	"github.com/varve-net/varve/internal/reconcile"
 	"github.com/varve-net/varve/internal/recorder"
 	"github.com/varve-net/varve/internal/replay"
@@ -84,6 +85,7 @@ func All() []feature.Feature {
 		access.Feature{},
 		gitops.Feature{},
 		replay.Feature{},
+		reach.Feature{},
 		webhook.Feature{},
 		restore.Feature{},
 		guard.Feature{},

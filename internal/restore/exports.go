@@ -32,6 +32,7 @@ var (
 	Changes      = restoreplan.Changes
 	ErrRefused   = restoreplan.ErrRefused
 	GroupOf      = restoreplan.GroupOf
+	GroupOfEvent = restoreplan.GroupOfEvent
 	NewPlan      = restoreplan.NewPlan
 	NewScope     = restoreplan.NewScope
 	ObjectOf     = restoreplan.ObjectOf

@@ -112,8 +112,8 @@ const groups = `audit, bgp, bpf, bpf backends, bpf class, bpf ct, bpf endpoint, 
 	connectivity`
 
 // readers are the commands that ask an agent, and change nothing in the cluster.
-const readers = `audit at, audit bisect, audit diff, audit outages, audit provenance, audit replay, audit verify, audit why,
-	bgp peers, bgp routes,
+const readers = `audit at, audit bisect, audit diff, audit outages, audit provenance, audit reach, audit replay, audit verify,
+	audit why, bgp peers, bgp routes,
 	bpf backends list, bpf class list, bpf ct list, bpf endpoint list, bpf fqdn list, bpf frontends list,
 	bpf ipcache list, bpf l2_addresses list,
 	bpf lb list, bpf metrics list, bpf nat list, bpf policy list, bpf short_ipv6 list, bpf snat_nodes list,

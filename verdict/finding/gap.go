@@ -175,6 +175,21 @@ var (
 	})
 )
 
+// What a list over a period lacks.
+var (
+	LogBegins = gap("log-begins", func(g Gap, c Clock) string {
+		return sentence("The log begins at %s, so it does not know what was open before.", c.time(g.TimeNS))
+	})
+	UnjudgedPeriod = gap("unjudged-period", func(g Gap, c Clock) string {
+		return sentence("From %s to %s, varve cannot judge %s.", c.time(g.TimeNS), c.time(g.UntilNS), g.Detail)
+	})
+	ClosingUnknown = gap("closing-unknown", func(g Gap, c Clock) string {
+		return sentence("It is not known how soon node %s enforced the changes that closed rows from %s to %s.",
+			list(g.Nodes), c.time(g.TimeNS), c.time(g.UntilNS))
+	})
+	UseUnknown = gap("use-unknown", explained("It is not known which rows were used"))
+)
+
 // What a command could not read or check.
 var (
 	// Unread is a part of some manifests whose effect is not known. Its name is the file, object or rule.

@@ -153,7 +153,7 @@ var commandsOfTheLog = []string{"audit why", "audit bisect", "audit diff", "audi
 
 // commandsWithFlows are those for which the flows in a cluster's archive are downloaded.
 var commandsWithFlows = []string{
-	"observe", "ui", "audit outages", "audit replay", "policy suggest", "policy unused", "policy diff", "diff", "migrate check",
+	"observe", "ui", "audit outages", "audit reach", "audit replay", "policy suggest", "policy unused", "policy diff", "diff", "migrate check",
 }
 
 // commandsOfOneNode are those whose answer depends on the node that gives it. With several servers, they say which one

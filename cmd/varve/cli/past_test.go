@@ -39,6 +39,7 @@ var logCases = map[string]logCase{
 	"audit diff":             {args: "1 now", shows: "guard"},
 	"audit provenance":       {args: "ipcache 10.0.0.10", shows: "web"},
 	"audit outages":          {refuses: needsFlows},
+	"audit reach":            {args: "--to db --at now", shows: "default/web"},
 	"audit replay":           {args: "POLICY", refuses: needsFlows},
 	"audit verify":           {refuses: "an archive has no record of the tables that were in force"},
 	"audit why":              {args: webToDB, shows: "guard"},

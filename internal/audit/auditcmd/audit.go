@@ -12,7 +12,7 @@ import (
 	"github.com/varve-net/varve/internal/kit/cli/connection"
 	"github.com/varve-net/varve/internal/kit/cli/human"
 	"github.com/varve-net/varve/internal/kit/cli/output"
-	"github.com/varve-net/varve/log/author"
+	"github.com/varve-net/varve/internal/kit/cli/render"
 )
 
 // Audit returns `varve audit`.
@@ -28,6 +28,7 @@ who had it then. Moments are revisions, times or how long ago:
   varve audit why --from web --to db --port 5432
   varve audit why --from shop/web --to 192.0.2.7 --port 443 --at 2026-03-01T03:00:00Z
   varve audit bisect --from web --to db --port 5432 --since -2h
+  varve audit reach --to shop/db --since 90d
   varve audit diff -1h now --kind policy-set
   varve audit provenance ipcache 10.244.0.5
   varve audit replay lockdown.yaml --since 24h`)
@@ -79,15 +80,7 @@ func eventCells(out *output.Printer, e *varvev1.AuditEvent) []string {
 	if e.Rejected != "" {
 		text = out.Colors.Warn.Sprint("rejected: ") + e.Rejected
 	}
-	return []string{human.Number(e.Revision), out.Time(e.TimeUnixNs), actorName(e), text}
-}
-
-// actorName names who caused an event. For a node's own facts that is the node.
-func actorName(e *varvev1.AuditEvent) string {
-	if e.Node != "" && strings.HasPrefix(e.Actor, "node:") {
-		return "node " + e.Node
-	}
-	return human.OrDash(author.Text(e.Actor))
+	return []string{human.Number(e.Revision), out.Time(e.TimeUnixNs), render.Actor(e), text}
 }
 
 func partyText(out *output.Printer, p *varvev1.AuditParty) string {

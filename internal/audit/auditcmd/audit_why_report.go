@@ -11,6 +11,7 @@ import (
 
 	"github.com/varve-net/varve/api"
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/internal/kit/cli/render"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/verdict"
 	"github.com/varve-net/varve/verdict/finding"
@@ -110,7 +111,7 @@ func lastChange(w *varvev1.WhyResponse) []finding.Finding {
 func eventFinding(kind finding.Kind[finding.Event], e *varvev1.AuditEvent) finding.Event {
 	f := finding.Event{Kind: kind, Revision: log.Revision(e.Revision), TimeNS: e.TimeUnixNs, Text: e.Text, Diff: diffLines(e)}
 	if e.Actor != "" {
-		f.Author = actorName(e)
+		f.Author = render.Actor(e)
 	}
 	if !e.Kept {
 		f.Text = "the log no longer has it"

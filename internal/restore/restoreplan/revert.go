@@ -192,7 +192,15 @@ type Group struct {
 // GroupOf returns the group of a record. A rejected one belongs to none.
 func GroupOf(r *log.Record) Group {
 	e, err := log.Unmarshal(r.Event)
-	if err != nil || r.Outcome != log.OutcomeApplied {
+	if err != nil {
+		return Group{}
+	}
+	return GroupOfEvent(r, e)
+}
+
+// GroupOfEvent is [GroupOf] for a record whose event is decoded. A nil event belongs to none.
+func GroupOfEvent(r *log.Record, e *eventpb.Event) Group {
+	if e == nil || r.Outcome != log.OutcomeApplied {
 		return Group{}
 	}
 	return Group{e.TimeUnixNs, e.GetActor().GetName(), e.GetOrigin().GetNode()}

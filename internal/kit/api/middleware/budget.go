@@ -28,6 +28,7 @@ var queries = map[string]bool{
 	varvev1connect.RuleServiceUnusedProcedure:                true,
 	varvev1connect.RuleServiceUnusedWithProgressProcedure:    true,
 	varvev1connect.OutageServiceListProcedure:                true,
+	varvev1connect.ReachServiceListProcedure:                 true,
 	varvev1connect.UndoServicePlanProcedure:                  true,
 	varvev1connect.TrafficServiceExplainProcedure:            true,
 }

@@ -1,12 +1,14 @@
 package states
 
 import (
+	"context"
 	"net/netip"
 	"slices"
 	"strings"
 
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/fsm/recorded"
+	"github.com/varve-net/varve/internal/kit/past"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/policy"
 	"github.com/varve-net/varve/verdict"
@@ -231,4 +233,22 @@ func (r reading) selectedKeys(p *fsm.Policy) (keys []string) {
 		return false
 	})
 	return keys
+}
+
+// UnknownOfCNI names what a recorder does not know about the cluster's CNI, whichever the connection is.
+func UnknownOfCNI(ctx context.Context, p *past.Past, view fsm.View) (all []string) {
+	at := view.StreamRevision("note/" + recorded.NoteCNIProfile)
+	d := new(recorded.CNIProfile)
+	noteAt(ctx, p, at, d)
+	if at == 0 || d.Enforces == recorded.No {
+		return nil
+	}
+	if d.Unread != "" {
+		all = append(all, "the settings of "+d.Name+": "+d.Unread)
+	}
+	facts := []recorded.Fact{d.BlocksMatchPods, d.BlocksMatchNodes, d.SelectsHostPods, d.DeniesOtherProtocols, d.HidesLocalClients}
+	if d.Name != recorded.Cilium || slices.Contains(facts, recorded.Unknown) {
+		all = append(all, "what this CNI does with ipBlocks, nodes, clients outside and other protocols; `varve audit why` checks one connection")
+	}
+	return all
 }

@@ -1,0 +1,132 @@
+package blame
+
+import (
+	"errors"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"google.golang.org/protobuf/encoding/protojson"
+
+	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/internal/testkit/testcluster"
+	"github.com/varve-net/varve/internal/testkit/testns"
+	"github.com/varve-net/varve/internal/testkit/testwait"
+)
+
+const (
+	admitting = `{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: db, namespace: shop},
+  spec: {podSelector: {matchLabels: {app: db}},
+    ingress: [{from: [{podSelector: {matchExpressions: [{key: app, operator: In, values: [APPS]}]}}], ports: [{port: 8080}]}]}}`
+	frontService = `{apiVersion: v1, kind: Service, metadata: {name: web, namespace: shop},
+  spec: {type: NodePort, selector: {app: web}, ports: [{port: 80, targetPort: 8080, nodePort: 30080}]}}`
+)
+
+// reachCluster has the pods web, idle and tool on n1, and db on the worker n2.
+type reachCluster struct {
+	*sharedCluster
+	t  *testing.T
+	db netip.AddrPort
+}
+
+func (c reachCluster) admit(apps string) string {
+	return revisionRE.FindStringSubmatch(c.Apply(c.n1, policies, strings.Replace(admitting, "APPS", apps, 1)))[1]
+}
+
+func (c reachCluster) dial(want bool, from *testns.NS, to netip.AddrPort) {
+	testwait.True(c.t, fmt.Sprint("a connection that works: ", want), func() bool { return want == (httpGet(c.t.Context(), from, to) == nil) })
+}
+
+// reach runs the command, whatever it could not see.
+func (c reachCluster) reach(args ...string) *varvev1.ListReachResponse {
+	cmd := c.n1.NS.Command(c.t.Context(), binary, append([]string{"audit", "reach", "-o", "json"}, args...)...)
+	cmd.Env = []string{"VARVE_SOCKET=" + c.n1.Socket()}
+	out, err := cmd.Output()
+	var r varvev1.ListReachResponse
+	if decoded := protojson.Unmarshal(out, &r); decoded != nil {
+		c.t.Fatal(args, errors.Join(err, decoded))
+	}
+	return &r
+}
+
+func rowsFrom(r *varvev1.ListReachResponse, client string) []*varvev1.ReachRow {
+	return slices.DeleteFunc(slices.Clone(r.Rows), func(row *varvev1.ReachRow) bool { return row.From.Name != client })
+}
+
+// The rows say what real packets could do, and what they did.
+func TestWhoCouldReachTheDatabase(t *testing.T) {
+	t.Parallel()
+	k := testcluster.NewKitOf(t, binary)
+	k.Settings = testcluster.BusyMachine + "bpf-lb-sock: false\ndns-proxy: \"off\"\n"
+	c := reachCluster{sharedCluster: &sharedCluster{Kit: k, n1: k.AddMachine("n1"), n2: k.AddMachine("n2")}, t: t}
+	outside := k.AddMachine("outside")
+	k.Start(c.n1)
+	k.Start(c.n2, k.Invitation(c.n1, "--worker")...)
+	first := c.admit("web, idle")
+	k.Apply(c.n1, services, frontService)
+	web, tool := k.Connect(c.n1, "shop/web-0", "web"), k.Connect(c.n1, "shop/tool", "tool")
+	k.Connect(c.n1, "shop/idle", "idle")
+	db := k.Connect(c.n2, "shop/db-0", "db")
+	c.db = netip.AddrPortFrom(db.Addrs()[0], 8080)
+	c.serve(db.NS, 8080)
+	c.serve(web.NS, 8080)
+	c.dial(true, outside.NS, netip.AddrPortFrom(c.n1.Addr, 30080))
+	c.dial(true, web.NS, c.db)
+	c.dial(false, tool.NS, c.db)
+	opened := c.admit("web, idle, tool")
+	c.dial(true, tool.NS, c.db)
+	closed := c.admit("web, idle")
+	c.dial(false, tool.NS, c.db)
+
+	r := c.reach("--to", "shop/db", "--since", "90d")
+	for client, isRight := range map[string]func(*varvev1.ReachRow) bool{
+		"shop/web": func(row *varvev1.ReachRow) bool {
+			return row.Closed == nil && row.Use.Connections > 0 && fmt.Sprint(row.Rules[0].Revision) == first
+		},
+		"shop/idle": func(row *varvev1.ReachRow) bool { return row.Use.Complete && row.Use.LastUnixNs == 0 },
+		"shop/tool": func(row *varvev1.ReachRow) bool {
+			byTheChanges := fmt.Sprint(row.OpenedBy.Revision, row.ClosedBy.Revision) == opened+" "+closed
+			return byTheChanges && row.OpenedBy.Actor != "" && row.Use.Connections > 0
+		},
+	} {
+		if rows := rowsFrom(r, client); len(rows) != 1 || rows[0].Ports != "8080/TCP" || !isRight(rows[0]) {
+			t.Errorf("%s has the rows %v", client, rows)
+		}
+	}
+	if len(r.Rows) != 4 || len(rowsFrom(r, "host")) != 1 || len(r.Doubts) > 0 {
+		t.Errorf("want the rows of three clients and of the host, and no doubt: %v", r)
+	}
+	r = c.reach("--from", "world", "--to", "shop/db", "--hops", "3")
+	byNodePort := func(p *varvev1.ReachPath) bool {
+		entry := r.Rows[p.Rows[0]]
+		return len(p.Rows) == 2 && entry.Via.Port == 30080 && entry.Use.Connections > 0
+	}
+	if !slices.ContainsFunc(r.Paths, byNodePort) {
+		t.Errorf("no used path leads through the node port: %v", r)
+	}
+	k.Prints(c.n1, "audit reach --to shop/db", "never", "root ("+closed+")", "changed policy shop/db", "4 rows from")
+	k.Prints(c.n1, "audit reach --from world --to shop/db --hops 3", "0.0.0.0/0 -> shop/web -> shop/db", "by node port 30080")
+	k.Prints(c.n1, "audit reach --to shop/dbb", "no pod has matched shop/dbb")
+	c.closeLate(tool)
+}
+
+// closeLate closes a row while the server's node does not follow the log.
+func (c reachCluster) closeLate(tool *testcluster.Container) {
+	opened := c.admit("web, idle, tool")
+	c.dial(true, tool.NS, c.db)
+	c.Must(c.n2.Pause(true))
+	began := time.Now()
+	c.admit("web, idle")
+	testwait.True(c.t, "the end of the usual delay", func() bool { return time.Since(began) > 3*time.Second })
+	c.dial(true, tool.NS, c.db)
+	c.Must(c.n2.Pause(false))
+	c.dial(false, tool.NS, c.db)
+	c.Healthy(c.n2)
+	rows := rowsFrom(c.reach("--from", "shop/tool", "--to", "shop/db", "--since", opened), "shop/tool")
+	if len(rows) != 1 || len(rows[0].Late) != 1 || rows[0].Late[0].Node != "n2" {
+		c.t.Errorf("want one row that n2 has closed late: %v", rows)
+	}
+}
