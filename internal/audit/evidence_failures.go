@@ -98,6 +98,8 @@ func (s *SeenEvidence) failureOf(rows []row) failure {
 	since := s.q.Since
 	if f.endpoint != nil {
 		since = max(since, f.endpoint.Created)
+	} else if s.servers.service && s.q.FrontendSince != nil { // the service may have lost the address, and have got it back
+		since = max(since, s.q.FrontendSince(f.at))
 	}
 	consider := func(finding EvidenceFinding, t flows.Tally, workedNS int64, node string) {
 		if s.intermittentNS != 0 && finding != Dropped { // later answers do not end it

@@ -33,6 +33,8 @@ type EvidenceRequest struct {
 	// WereBackends returns the groups whose servers were backends of the service when they answered, each with the last
 	// revision at which that was so. It is called only if the destination is a service.
 	WereBackends func([]*EvidenceGroup) (map[*EvidenceGroup]log.Revision, error)
+	// FrontendSince, if set, returns the revision since which a service has had an address and port; 0 if that is not known.
+	FrontendSince func(netip.AddrPort) log.Revision
 }
 
 // period is a time before the end of a question.

@@ -32,7 +32,10 @@ type frontendIndex struct {
 }
 
 // tenure is a time in which a service has a frontend. Its Revision is 0 until it ends.
-type tenure = verdict.ReleasedFrontend
+type tenure struct {
+	verdict.ReleasedFrontend
+	began log.Revision // or the first one that the index has read
+}
 
 // withFrontends calls fn with an index that has all records up to a revision. It may have later ones too.
 func (a *Auditor) withFrontends(ctx context.Context, at log.Revision, fn func(*frontendIndex)) error {
@@ -129,7 +132,7 @@ func (x *frontendIndex) update(ref fsm.ServiceRef) {
 		stay, now = append(stay, t), slices.Delete(now, i, i+1)
 	}
 	for _, f := range now {
-		t := &tenure{Frontend: f, Service: ref}
+		t := &tenure{verdict.ReleasedFrontend{Frontend: f, Service: ref}, x.view.Revision()}
 		stay, x.byAddr[f.Addr] = append(stay, t), append(x.byAddr[f.Addr], t)
 	}
 	x.held[ref] = stay
@@ -139,6 +142,19 @@ func (x *frontendIndex) update(ref fsm.ServiceRef) {
 	if existed && !exists {
 		x.deleted[ref] = append(x.deleted[ref], x.view.Revision())
 	}
+}
+
+// frontendSince returns the revision since which a service has had the frontend that it has at a later one; 0 if it has none there.
+func (a *Auditor) frontendSince(ctx context.Context, frontend netip.AddrPort, at log.Revision) (since log.Revision, err error) {
+	err = a.withFrontends(ctx, at, func(x *frontendIndex) {
+		for _, t := range x.byAddr[frontend.Addr()] {
+			lasts := t.began <= at && (t.Revision == 0 || at < t.Revision)
+			if lasts && t.Port == frontend.Port() && t.began > x.oldest {
+				since = t.began
+			}
+		}
+	})
+	return since, err
 }
 
 // Lookups returns what [verdict.Reach] needs beside a View of this Past.
@@ -166,7 +182,7 @@ func (l lookups) Released(view fsm.View, addr netip.Addr) (out []verdict.Release
 		damage = x.damage
 		for _, t := range x.byAddr[addr] {
 			if t.Revision != 0 && t.Revision <= view.Revision() {
-				out = append(out, *t)
+				out = append(out, t.ReleasedFrontend)
 			}
 		}
 	})

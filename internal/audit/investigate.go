@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"net/netip"
 	"slices"
 
 	"github.com/varve-net/varve/fsm"
@@ -133,6 +134,10 @@ func (in *inquiry) gather(ctx context.Context, a *Auditor, w *Why, view fsm.View
 		Present:    in.Present,
 		WereBackends: func(groups []*EvidenceGroup) (map[*EvidenceGroup]log.Revision, error) {
 			return a.wereBackends(ctx, w.Answer, groups)
+		},
+		FrontendSince: func(frontend netip.AddrPort) log.Revision {
+			since, _ := in.Whole.frontendSince(ctx, frontend, view.Revision()) // without the index, each failure counts
+			return since
 		},
 	}
 	in.question.Dialled = w.To.Addr
