@@ -54,7 +54,9 @@ func enforcedSince(inForce []digestlog.Record, revisions []uint64) []int64 {
 
 // addLate names in each row the nodes that have closed it late. enforced has each node's answer about the revisions.
 // It returns a gap for the nodes of which that is not known.
-func addLate(rows []*timeline.Row, out []*varvev1.ReachRow, revisions []uint64, enforced map[string][]int64, nowNS int64) []finding.Finding {
+func addLate(
+	rows []*timeline.Row, out []*varvev1.ReachRow, revisions []uint64, enforced map[string][]int64, nowNS int64,
+) []finding.Finding {
 	gap, unknown := finding.Gap{Kind: finding.ClosingUnknown}, map[string]bool{}
 	for i, r := range rows {
 		at, _ := slices.BinarySearch(revisions, uint64(r.Closed.Revision))

@@ -121,7 +121,8 @@ func (t *Timeline) addRows(l, ports *link, end Row) {
 		at := slices.IndexFunc(t.rows[first:], func(r Row) bool { return r.Opened == ports.opened[i] && r.Limits == o.Limits })
 		if at < 0 {
 			row := end
-			row.Link, row.Limits, row.Opened, row.presences = l.Link, o.Limits, ports.opened[i], l.presences
+			row.Link, row.presences = l.Link, l.presences
+			row.Limits, row.Opened = o.Limits, ports.opened[i]
 			at, t.rows = len(t.rows)-first, append(t.rows, row)
 		}
 		t.rows[first+at].include(o)

@@ -16,7 +16,9 @@ func (t *Timeline) nodeLinks(s *side, w *workloadState, other End) map[Link]verd
 	var names []string
 	var remote []verdict.Openings
 	for n := range t.view.Nodes() {
-		if name, one := other.Node(); n.Left || n.Name == recorded.Node || (one && name != n.Name) {
+		name, isOne := other.Node()
+		isAnother := isOne && name != n.Name
+		if n.Left || n.Name == recorded.Node || isAnother {
 			continue
 		}
 		parties := partiesOf(n, other)

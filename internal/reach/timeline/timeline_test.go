@@ -161,7 +161,8 @@ func (s slowWay) askHostPorts(from verdict.Party, e *fsm.Endpoint) {
 	n, _ := s.view.Node(e.Node)
 	for _, p := range e.HostPorts {
 		for _, addr := range slices.Concat(n.Addresses, n.LocalAddresses) {
-			a, err := verdict.Reach(s.view, s.tables, verdict.Question{From: from, To: verdict.Party{Addr: addr}, Protocol: p.Protocol, Port: p.Port})
+			q := verdict.Question{From: from, To: verdict.Party{Addr: addr}, Protocol: p.Protocol, Port: p.Port}
+			a, err := verdict.Reach(s.view, s.tables, q)
 			if err != nil || !a.HostPort.IsValid() {
 				continue
 			}
