@@ -19,7 +19,7 @@ func command(conn *connection.Connection, out *output.Printer) *cobra.Command {
 	var req varvev1.ListReachRequest
 	cmd := &cobra.Command{
 		Use:   "reach",
-		Short: "List who could connect in a period, who allowed it, and whether it was used",
+		Short: "List who could connect in a period, and who allowed it",
 		Long: `
 List all that could connect to --to, or all that --from could connect to, at any time in a
 period. A row has the peers, the ports, the changes that opened and closed it, and its use.
