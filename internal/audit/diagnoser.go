@@ -264,12 +264,7 @@ func (d *diagnoser) read(after, until log.Revision) []*trial.Change {
 			return nil
 		})
 	}
-	for _, c := range h.Changes {
-		if c.Pod != nil {
-			_, lives := d.whole.Endpoint(c.Pod.Ref)
-			c.Pod.Inherited = c.Pod.Inherited || (!lives && !trial.Numbered(c.Pod.Ref))
-		}
-	}
+	h.MarkInherited(d.whole)
 	// Without the DNS service, no query is denied. But that repairs nothing.
 	h.Changes = slices.DeleteFunc(h.Changes, func(c *trial.Change) bool {
 		addsDNS := func(x restore.Change) bool {

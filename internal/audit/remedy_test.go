@@ -31,6 +31,17 @@ func TestARemedyRepairsAllReplicas(t *testing.T) {
 	}
 }
 
+func TestALabelIsUndoneAtThePodThatHasInheritedIt(t *testing.T) {
+	r := workingAPI(t)
+	const second, third = "client-7d9f8b6c5d-ccccc", "client-7d9f8b6c5d-ddddd"
+	r.must(r.pod("two", "default", second, 23, app("client")))
+	r.apply(apiIngress("ingress: [{fromEndpoints: [{matchLabels: {app: client}}]}]"))
+	cause := r.must(r.relabel("default", second, app("typo")))
+	r.must(r.pod("two", "default", third, 24, app("typo")))
+	r.must(r.remove("default", second))
+	expectRepair(t, r.memory, third+" service:api 80", cause)
+}
+
 func TestARevertToAPortThatWasGivenUpIsNoRemedy(t *testing.T) {
 	r := newRecorded(t)
 	http := func(port uint32) *eventpb.NamedPort { return &eventpb.NamedPort{Name: "http", Protocol: 6, Port: port} }

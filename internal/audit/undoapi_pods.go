@@ -105,6 +105,7 @@ func (u *undoing) workloadChanges(
 		r.Event = slices.Clone(r.Event)
 		return h.Add(&r)
 	})
+	h.MarkInherited(u.now)
 	return slices.DeleteFunc(h.Changes, func(c *trial.Change) bool { return c.Pod == nil }), known, err
 }
 

@@ -94,6 +94,16 @@ func (h *History) Add(r *log.Record) error {
 	return nil
 }
 
+// MarkInherited marks the changes of pods that a later View lacks. The pods that have replaced these may have their traits.
+func (h *History) MarkInherited(later fsm.View) {
+	for _, c := range h.Changes {
+		if c.Pod != nil {
+			_, lives := later.Endpoint(c.Pod.Ref)
+			c.Pod.Inherited = c.Pod.Inherited || (!lives && !Numbered(c.Pod.Ref))
+		}
+	}
+}
+
 // keptViews limits the changes that keep their excerpts, since each one holds memory.
 const keptViews = 2000
 
