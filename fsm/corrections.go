@@ -38,6 +38,7 @@ const (
 	CorrectionCIDRsOfNodes
 	CorrectionStrictHostFirewall
 	CorrectionDeniedGroups
+	CorrectionLaggingNodes
 
 	correctionsEnd
 )
@@ -64,6 +65,7 @@ var correctionRules = [correctionsEnd]string{
 	CorrectionStrictHostFirewall: "policies for nodes also hold for a node's own containers, its open connections, " +
 		"and strangers at the cluster's ports",
 	CorrectionDeniedGroups: "a CIDR group cannot be deleted while a deny rule needs it",
+	CorrectionLaggingNodes: "the leader notes which nodes enforce an older revision",
 }
 
 // repair corrects what the old rule has left in the state.

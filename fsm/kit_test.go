@@ -354,6 +354,7 @@ type contents struct {
 	Announcers []*Announcer
 	Waiting    []string
 	Conditions []*Condition
+	Assertions []*Assertion
 }
 
 func contentsOf(v View) contents {
@@ -371,6 +372,7 @@ func contentsOf(v View) contents {
 		slices.Collect(v.Workloads()), v.Epoch(),
 		slices.Collect(v.RemoteClusters()), slices.Collect(v.Groups()), slices.Collect(v.Exports()),
 		slices.Collect(all(v.tables().edge)), slices.Collect(v.Announcers()), tree(v.tables().waiting).Keys(), slices.Collect(v.Conditions()),
+		slices.Collect(v.Assertions()),
 	}
 }
 
@@ -453,6 +455,9 @@ func digestFromScratch(v View) log.Hash {
 	}
 	for g := range v.Groups() {
 		put(s, s.groups, &s.write.group, g.ID, *g)
+	}
+	for a := range v.Assertions() {
+		s.putAssertion(*a)
 	}
 	for x := range v.Exports() {
 		s.putExport(*x)

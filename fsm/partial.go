@@ -151,7 +151,7 @@ func (p *Partial) concerns(stream, event []byte) (concerns, known bool) {
 		return ours ||
 			(!namespaced && slices.ContainsFunc(p.namespaces, func(name string) bool { return bytes.Contains(event, []byte(name)) })), true
 	case "node", "encryption", "condition", "service", "backends", "checks",
-		"export", "edge", "group", "clustermesh", "session", "credential", "note":
+		"export", "edge", "group", "clustermesh", "session", "credential", "note", "assertion":
 		return true, true
 	case "cluster":
 		return true, slices.Contains([]string{"addresses", "settings", "policy", "keys", "ca"}, string(subject))

@@ -124,6 +124,8 @@ func (l *loader) add(r *eventpb.SnapshotRecord) error {
 		return recordError("member", p.Member.GetStream(), l.member(p.Member))
 	case *eventpb.SnapshotRecord_PolicySettings:
 		return recordError("policy settings", "cluster", l.policySettings(p.PolicySettings))
+	case *eventpb.SnapshotRecord_Assertion:
+		return recordError("assertion", p.Assertion.GetSet().GetRef().GetName(), l.assertion(p.Assertion))
 	case *eventpb.SnapshotRecord_Export:
 		return recordError("export", p.Export.GetExport().GetService().GetRef().GetName(), l.export(p.Export))
 	case *eventpb.SnapshotRecord_Workload:
@@ -167,6 +169,7 @@ const (
 	sectionConditions
 	sectionMembers
 	sectionPolicySettings
+	sectionAssertions
 )
 
 // next checks that the record comes after the previous one. key must not be empty.

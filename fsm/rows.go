@@ -86,6 +86,7 @@ type writers struct {
 	cluster    tableWriter[string, Cluster]
 	group      tableWriter[string, Group]
 	export     tableWriter[string, Export]
+	assertion  tableWriter[string, Assertion]
 	member     tableWriter[string, member]
 }
 

@@ -257,6 +257,10 @@ func (s *State) apply(c *change) error {
 		return s.policySet(c, p.PolicySet)
 	case *eventpb.Event_PolicyDeleted:
 		return s.policyDeleted(c, p.PolicyDeleted)
+	case *eventpb.Event_AssertionSet:
+		return s.assertionSet(c, p.AssertionSet)
+	case *eventpb.Event_AssertionDeleted:
+		return s.assertionDeleted(EndpointRef{p.AssertionDeleted.GetRef().GetNamespace(), p.AssertionDeleted.GetRef().GetName()})
 	case *eventpb.Event_NamespaceSet:
 		return s.namespaceSet(c, p.NamespaceSet)
 	case *eventpb.Event_NamespaceDeleted:

@@ -39,6 +39,7 @@ var tableList = []*Table{
 	upgradeTable,
 	memberTable,
 	policySettingsTable,
+	assertionTable,
 }
 
 // indexList has the indexes of the state.

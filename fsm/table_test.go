@@ -192,6 +192,8 @@ func simpleName(t *testing.T, r *eventpb.SnapshotRecord) string {
 		return "workload " + ref(r.Workload.Set.Ref)
 	case *eventpb.SnapshotRecord_Cluster:
 		return "cluster " + r.Cluster.Connected.Name
+	case *eventpb.SnapshotRecord_Assertion:
+		return "assertion " + ref(r.Assertion.Set.Ref)
 	case *eventpb.SnapshotRecord_Export:
 		return "export " + strings.TrimPrefix(r.Export.Cluster+"/"+ref(r.Export.Export.Service.Ref), "/")
 	case *eventpb.SnapshotRecord_Group:

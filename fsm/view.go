@@ -63,11 +63,12 @@ type tables struct {
 	waiting sorted[string, struct{}] // index of the services that lack an address of a pool
 
 	credentials table[string, Credential]
-	settings    *Settings               // nil until somebody sets them
-	workloads   table[string, Workload] // by EndpointRef.key
-	clusters    table[string, Cluster]  // the other clusters, by name
-	groups      table[string, Group]    // by Group.ID
-	exports     table[string, Export]   // by Export.key
+	settings    *Settings                // nil until somebody sets them
+	workloads   table[string, Workload]  // by EndpointRef.key
+	clusters    table[string, Cluster]   // the other clusters, by name
+	groups      table[string, Group]     // by Group.ID
+	exports     table[string, Export]    // by Export.key
+	assertions  table[string, Assertion] // by EndpointRef.key
 
 	// These indexes follow from the rows above. A State that continues from a View needs them.
 	servers          sorted[string, string]     // name of each node that has not left, by ServerID
@@ -409,6 +410,10 @@ func (t *tables) streamRevision(stream string) log.Revision {
 		namespace, name, _ := strings.Cut(rest, "/")
 		if x, ok := lookup(t.exports, (&Export{Ref: ServiceRef{namespace, name}}).key()); ok {
 			return x.Revision
+		}
+	case "assertion":
+		if a, ok := lookup(t.assertions, ParseEndpointRef(rest).key()); ok {
+			return a.Revision
 		}
 	case "clustermesh":
 		if x, ok := lookup(t.clusters, rest); ok {

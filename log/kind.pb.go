@@ -10,6 +10,8 @@ const (
 	KindPolicyDeleted       Kind = 17
 	KindNamespaceSet        Kind = 20
 	KindNamespaceDeleted    Kind = 21
+	KindAssertionSet        Kind = 24
+	KindAssertionDeleted    Kind = 25
 	KindEndpointCreated     Kind = 32
 	KindEndpointUpdated     Kind = 33
 	KindEndpointDeleted     Kind = 34
@@ -93,6 +95,22 @@ var kinds = [...]kindInfo{
 		role: eventpb.Role_ROLE_ADMIN,
 		stream: func(e *eventpb.Event) (streamName, error) {
 			return newStreamName("namespace", e.GetNamespaceDeleted().GetName())
+		},
+	},
+	{
+		kind: KindAssertionSet,
+		name: "assertion-set",
+		role: eventpb.Role_ROLE_ADMIN,
+		stream: func(e *eventpb.Event) (streamName, error) {
+			return newStreamName("assertion", e.GetAssertionSet().GetRef().GetNamespace(), e.GetAssertionSet().GetRef().GetName())
+		},
+	},
+	{
+		kind: KindAssertionDeleted,
+		name: "assertion-deleted",
+		role: eventpb.Role_ROLE_ADMIN,
+		stream: func(e *eventpb.Event) (streamName, error) {
+			return newStreamName("assertion", e.GetAssertionDeleted().GetRef().GetNamespace(), e.GetAssertionDeleted().GetRef().GetName())
 		},
 	},
 	{
@@ -511,6 +529,10 @@ func payloadKind(e *eventpb.Event) (Kind, bool) {
 		return KindNamespaceSet, p.NamespaceSet != nil
 	case *eventpb.Event_NamespaceDeleted:
 		return KindNamespaceDeleted, p.NamespaceDeleted != nil
+	case *eventpb.Event_AssertionSet:
+		return KindAssertionSet, p.AssertionSet != nil
+	case *eventpb.Event_AssertionDeleted:
+		return KindAssertionDeleted, p.AssertionDeleted != nil
 	case *eventpb.Event_EndpointCreated:
 		return KindEndpointCreated, p.EndpointCreated != nil
 	case *eventpb.Event_EndpointUpdated:

@@ -11,6 +11,7 @@ import (
 //
 //	policy/np/NAMESPACE/NAME, policy/cnp/NAMESPACE/NAME, policy/ccnp/NAME, policy/ccg/NAME
 //	namespace/NAME
+//	assertion/NAMESPACE/NAME
 //	endpoint/NAMESPACE/NAME   an endpoint, and the workload that has it
 //	node/NAME
 //	encryption/NODE

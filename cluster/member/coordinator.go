@@ -24,6 +24,7 @@ const maxLearnerLag = 1000
 // Report is a node's own description of its state.
 type Report struct {
 	Revision log.Revision
+	Enforced log.Revision // of the tables in its kernel
 	Chain    log.Hash     // of its log at Revision
 	Digest   log.Hash     // of its state at Revision
 	First    log.Revision // the oldest revision in its history
@@ -329,6 +330,12 @@ func (c *Coordinator) report(id string) (receivedReport, bool) {
 	defer c.mu.Unlock()
 	r, ok := c.reports[id]
 	return r, ok
+}
+
+// Enforced returns the revision that a node has last reported as enforced, or 0.
+func (c *Coordinator) Enforced(id string) log.Revision {
+	r, _ := c.report(id)
+	return r.Enforced
 }
 
 // State is what the leader knows about a node.

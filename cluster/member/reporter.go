@@ -142,7 +142,7 @@ func (d *Reporter) report(ctx context.Context, current func() Report) error {
 	m := &varvev1.ReportRequest{
 		Revision: uint64(r.Revision), FirstRevision: uint64(r.First), Problems: r.Problems,
 		TimeUnixNs: time.Now().UnixNano(), Voter: r.Voter, Chain: r.Chain[:], StateDigest: r.Digest[:],
-		Head: d.Heads.next(), VocabularyId: ownVocabularyID(), UpgradeWaitNs: int64(r.UpgradeWait),
+		Head: d.Heads.next(), VocabularyId: ownVocabularyID(), UpgradeWaitNs: int64(r.UpgradeWait), EnforcedRevision: uint64(r.Enforced),
 	}
 	if d.sendVocabulary {
 		m.Vocabulary = log.CurrentVocabulary().String()

@@ -43,7 +43,7 @@ spec:
     metadata:
       labels: {app.kubernetes.io/name: varve-monitoring}
       annotations:
-        varve.net/configuration: "f1b7186f924c7115"
+        varve.net/configuration: "4845a2e624a0b344"
     spec:
       serviceAccountName: prometheus
       nodeSelector: {kubernetes.io/os: linux}
@@ -238,6 +238,24 @@ data:
                 summary: "{{ $labels.instance }} enforces old policies"
                 description: "The newest revision is not in force after more than a minute. The old tables stay in force."
                 runbook_url: https://github.com/varve-net/varve/blob/main/docs/alerts.md#varvepolicynotinforce
+            - alert: VarveAssertionViolated
+              expr: |
+                max by (job, assertion) (varve_assertion_state{state="violated"}) > 0
+                  or max by (job, assertion) (increase(varve_assertion_violations_total[15m])) > 0
+              for: 1m
+              labels: {severity: critical}
+              annotations:
+                summary: "The assertion {{ $labels.assertion }} is violated, or was in the last 15 minutes"
+                description: "`varve assertion check --since 1h` names the change, its author and its undo."
+                runbook_url: https://github.com/varve-net/varve/blob/main/docs/alerts.md#varveassertionviolated
+            - alert: VarveAssertionNotChecked
+              expr: max by (job, assertion) (varve_assertion_state{state=~"unmatched|undecided"}) > 0
+              for: 1h
+              labels: {severity: warning}
+              annotations:
+                summary: "The assertion {{ $labels.assertion }} does not count as kept"
+                description: "One of its ends matches nothing, or varve cannot decide it. `varve assertion check` says why."
+                runbook_url: https://github.com/varve-net/varve/blob/main/docs/alerts.md#varveassertionnotchecked
             - alert: VarvePolicyNotAsWritten
               expr: max by (problem) (varve_kubernetes_findings{problem=~"reduced_policy|invalid_policy|too_large_policy|waiting_policy"}) > 0
               for: 5m

@@ -258,7 +258,7 @@ func (n agent) report(health map[string]error) member.Report {
 	view := n.log.View()
 	r := member.Report{
 		Revision: view.Revision(), Chain: view.Chain(), Digest: view.Digest(), First: n.log.First(), Time: time.Now(), Voter: n.votes,
-		UpgradeWait: n.env.UpgradeWait,
+		UpgradeWait: n.env.UpgradeWait, Enforced: n.env.Enforced(),
 	}
 	health[member.CheckAppends] = n.env.DiskErr() // the check in health may be older, and also fails for faults of other nodes
 	if health[status.CheckName] != nil {          // the leader knows by itself which nodes are dead

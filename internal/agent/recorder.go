@@ -130,6 +130,9 @@ func (n agent) record(ctx context.Context, listener net.Listener, follower *reco
 		return err
 	}
 	n.parts.Add(n.featureParts(memberStep)...)
+	if r.Assertions != "" {
+		n.parts.Add(&recorder.AssertionKeeper{Path: r.Assertions, Author: own.Author, Follower: follower, Logger: n.Logger})
+	}
 	n.env.Logins = r.Source
 	n.env.AddStatusLine("objects", r.Source.CheckObjects)
 	cfg, err := n.serverConfig(ctx, listener, o, c)

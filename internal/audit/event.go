@@ -15,6 +15,7 @@ import (
 	"github.com/varve-net/varve/fsm/recorded"
 	"github.com/varve-net/varve/fsm/vip"
 	"github.com/varve-net/varve/internal/kit/guardnote"
+	"github.com/varve-net/varve/internal/kit/lagnote"
 	"github.com/varve-net/varve/internal/restore"
 	"github.com/varve-net/varve/internal/x/phrase"
 	"github.com/varve-net/varve/log"
@@ -96,7 +97,7 @@ func eventOf(r *log.Record) (Event, *eventpb.Event, error) {
 		EarliestNS: e.GetEarliestUnixNs(), act: finding.Text(actOf(e, kind)), listing: recorded.ListingOf(r.Event), listed: e.Listed,
 		ofWorkload: e.GetEndpointCreated().GetWorkloadUid() != "",
 	}
-	if text := guardnote.Sentence(r.Revision, e); text != "" {
+	if text := guardnote.Sentence(r.Revision, e) + lagnote.Sentence(e); text != "" {
 		out.Text = text
 	}
 	out.setAct(nil)
@@ -257,6 +258,10 @@ func describe(e *eventpb.Event, kind log.Kind) string {
 			return fmt.Sprintf("cluster %s does not answer; its backends are used last", name)
 		}
 		return fmt.Sprintf("cluster %s answers again", name)
+	case *eventpb.Event_AssertionSet:
+		return fmt.Sprintf("sets assertion %s: %s", name, fsm.AssertionText(p.AssertionSet))
+	case *eventpb.Event_AssertionDeleted:
+		return "deletes assertion " + name
 	case *eventpb.Event_ServiceExported:
 		return fmt.Sprintf("exports service %s to connected clusters", name)
 	case *eventpb.Event_ServiceUnexported:

@@ -15,13 +15,15 @@ import (
 // Feature registers what this folder adds to varve.
 type Feature struct{}
 
-// Provide provides the auditor.
+// Provide provides the auditor, and the planner of undos.
 func (Feature) Provide(a *feature.API) {
 	auditor := &Auditor{Past: a.Past, DNSNameError: a.DNSNameError}
 	if a.NoServices {
 		auditor.KubeProxyNode = a.Node
 	}
 	a.Provide(auditor)
+	_, orchestrated := a.Find[endpoint.Workloads]()
+	a.Provide(&UndoService{Auditor: auditor, Records: a.Past, States: a.States, View: a.Log.View, Orchestrated: orchestrated})
 }
 
 // Routes adds the services for audits and outages.
@@ -62,9 +64,7 @@ func (Feature) Routes(a *feature.API) {
 	a.Handle(varvev1connect.NewOutageServiceHandler(outages, a.Options))
 	a.Provide(outages)
 
-	_, orchestrated := a.Find[endpoint.Workloads]()
-	undo := &UndoService{Auditor: audits.Auditor, Records: a.Past, States: a.States, View: a.Log.View, Orchestrated: orchestrated}
-	a.Handle(varvev1connect.NewUndoServiceHandler(undo, a.Options))
+	a.Handle(varvev1connect.NewUndoServiceHandler(a.Use[*UndoService](), a.Options))
 }
 
 // clusterReplayer replays the flows of all nodes against other policies.

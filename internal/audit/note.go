@@ -11,6 +11,7 @@ import (
 	"github.com/varve-net/varve/fsm/recorded"
 	"github.com/varve-net/varve/internal/kit/fallbacknote"
 	"github.com/varve-net/varve/internal/kit/guardnote"
+	"github.com/varve-net/varve/internal/kit/lagnote"
 	"github.com/varve-net/varve/log"
 )
 
@@ -28,7 +29,7 @@ func (a *Auditor) Notes(ctx context.Context, view fsm.View, sinceNS int64) ([]Ev
 	for n := range view.Notes() {
 		// One for each node, policy or watched change would hide the users' notes.
 		isOneOfMany := strings.HasPrefix(n.Stream, fallbacknote.Streams) || strings.HasPrefix(n.Stream, recorded.ForeignSet)
-		isOneOfMany = isOneOfMany || guardnote.IsReserved(n.Stream)
+		isOneOfMany = isOneOfMany || guardnote.IsReserved(n.Stream) || lagnote.IsReserved(n.Stream)
 		if n.TimeNS >= sinceNS && !isOneOfMany {
 			found = append(found, n.Revision)
 		}

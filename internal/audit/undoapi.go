@@ -54,14 +54,35 @@ func (s *UndoService) Plan(
 func (s *UndoService) plan(
 	ctx context.Context, now fsm.View, revisions []log.Revision, req *varvev1.PlanUndoRequest,
 ) (*varvev1.UndoPlan, error) {
-	u := &undoing{
+	u := s.newUndoing(now)
+	after, err := u.undo(ctx, slices.Compact(slices.Sorted(slices.Values(revisions))), req)
+	if err != nil {
+		return nil, err
+	}
+	effect, err := CompareEffects(ctx, now, after)
+	u.plan.Effect = effectProto(effect)
+	return u.plan, err
+}
+
+// StateAfter returns the state that `varve undo` of one revision would give. The error is [restore.ErrRefused] if the command
+// would refuse, or would leave a part out.
+func (s *UndoService) StateAfter(ctx context.Context, now fsm.View, revision log.Revision) (fsm.View, error) {
+	u := s.newUndoing(now)
+	after, err := u.undo(ctx, []log.Revision{revision}, new(varvev1.PlanUndoRequest))
+	if err == nil && len(u.plan.LeftOut) > 0 {
+		err = fmt.Errorf("%w: %s: %s", restore.ErrRefused, u.plan.LeftOut[0].Stream, u.plan.LeftOut[0].Reason)
+	}
+	return after, err
+}
+
+func (s *UndoService) newUndoing(now fsm.View) *undoing {
+	return &undoing{
 		UndoService: s,
 		now:         now,
 		state:       trial.New(now),
 		plan:        &varvev1.UndoPlan{Revision: uint64(now.Revision())},
 		namespaces:  map[string]bool{},
 	}
-	return u.plan, u.addAll(ctx, slices.Compact(slices.Sorted(slices.Values(revisions))), req)
 }
 
 func (u *undoing) addAll(ctx context.Context, revisions []log.Revision, req *varvev1.PlanUndoRequest) error {
@@ -82,10 +103,7 @@ func (u *undoing) addAll(ctx context.Context, revisions []log.Revision, req *var
 	if err := u.addObjects(ctx, objects); err != nil {
 		return err
 	}
-	if err := u.addPods(ctx, ofPods); err != nil {
-		return err
-	}
-	return u.addEffect(ctx)
+	return u.addPods(ctx, ofPods)
 }
 
 // addObjects adds the revert, and the patches for the objects of Kubernetes.
@@ -126,8 +144,11 @@ func (u *undoing) addObjects(ctx context.Context, req restore.RevertRequest) err
 	return nil
 }
 
-// addEffect adds the connections that open and close, after Kubernetes has selected the backends again.
-func (u *undoing) addEffect(ctx context.Context) error {
+// undo adds the steps for some revisions. It returns the state after Kubernetes has selected the backends again.
+func (u *undoing) undo(ctx context.Context, revisions []log.Revision, req *varvev1.PlanUndoRequest) (fsm.View, error) {
+	if err := u.addAll(ctx, revisions, req); err != nil {
+		return fsm.View{}, err
+	}
 	services := map[fsm.ServiceRef]bool{}
 	for x := range u.state.View().Services() {
 		if u.namespaces[x.Ref.Namespace] {
@@ -135,10 +156,5 @@ func (u *undoing) addEffect(ctx context.Context) error {
 		}
 	}
 	after, _, err := u.state.Settled(services, nil)
-	if err != nil {
-		return err
-	}
-	effect, err := CompareEffects(ctx, u.now, after)
-	u.plan.Effect = effectProto(effect)
-	return err
+	return after, err
 }

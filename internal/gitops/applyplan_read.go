@@ -15,6 +15,7 @@ import (
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/internal/kit/api/advice"
+	"github.com/varve-net/varve/internal/kit/assertion"
 	"github.com/varve-net/varve/internal/service"
 	"github.com/varve-net/varve/internal/x/input"
 	"github.com/varve-net/varve/log"
@@ -201,6 +202,8 @@ func (r *applyReader) object(o input.Object) error {
 		return r.policy(o)
 	case o.Class == input.Service:
 		return r.service(o)
+	case input.IsAssertion(o) && o.Class == input.Other:
+		return r.assertion(o)
 	case input.IsApplied(o):
 		return r.metadataOnly(o)
 	case o.Class == input.Other:
@@ -293,6 +296,16 @@ func (r *applyReader) service(o input.Object) error {
 		value := &eventpb.Object_Edge{Edge: set}
 		_, err = r.add(o, &eventpb.Object{Kind: "edge", Value: value}, &eventpb.Event{Payload: &eventpb.Event_EdgeSet{EdgeSet: set}})
 	}
+	return err
+}
+
+func (r *applyReader) assertion(o input.Object) error {
+	set, err := assertion.Parse(r.source, o)
+	if err != nil {
+		return err
+	}
+	_, err = r.add(o, &eventpb.Object{Kind: "assertion", Value: &eventpb.Object_Assertion{Assertion: set}},
+		&eventpb.Event{Payload: &eventpb.Event_AssertionSet{AssertionSet: set}})
 	return err
 }
 

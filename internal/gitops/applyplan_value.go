@@ -33,6 +33,8 @@ func isInForce(view fsm.View, have, written *eventpb.Object) bool {
 		return view.BackendsDiff(v.Backends) == nil
 	case *eventpb.Object_Edge:
 		return view.SameVIPConfig(v.Edge)
+	case *eventpb.Object_Assertion:
+		return proto.Equal(have.GetAssertion(), v.Assertion)
 	}
 	return true // an export has only its name
 }

@@ -40,9 +40,9 @@ func ApplyCommand(conn *connection.Connection, out *output.Printer) *cobra.Comma
 		Short: "Apply a folder of manifests as one change",
 		Long: `
 Apply policies, Namespaces, Services, EndpointSlices, ServiceExports, the labels of Nodes,
-IP pools, and the objects of L2 announcements and BGP. One event makes all changes and
-names the git commit, so one 'varve undo' undoes them. If a file is invalid, or a
-part of the folder cannot be read, nothing changes. Objects of other kinds are skipped.
+IP pools, the objects of L2 announcements and BGP, and Assertions. One event makes all
+changes and names the git commit, so one 'varve undo' undoes them. If a file is invalid, or
+a part of the folder cannot be read, nothing changes. Objects of other kinds are skipped.
 
 The objects join a set, which is named after the folder and its git repository. --prune
 deletes those of the set that the files no longer have, unless another set has them too.

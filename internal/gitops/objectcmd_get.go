@@ -27,7 +27,8 @@ func GetCommand(conn *connection.Connection, out *output.Printer) *cobra.Command
 		Long: `
 List the objects that 'varve apply' takes, with their sets. With -o yaml, write their
 manifests; applying these changes nothing. Objects that Kubernetes manages are left out.
-KIND is one of policy, namespace, service, backend-list, export, node, edge or pool.
+KIND is one of policy, namespace, service, backend-list, export, node, edge, pool or
+assertion.
 
 The exit code is 1 if a manifest cannot describe its object exactly. That happens only to
 objects from the append API, and to very large policies.`,

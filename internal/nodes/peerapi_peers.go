@@ -139,6 +139,7 @@ func (s *PeerService) Report(
 		Revision: log.Revision(req.Msg.Revision), First: log.Revision(req.Msg.FirstRevision), Problems: convert.Problems(req.Msg.Problems),
 		Time: time.Unix(0, req.Msg.TimeUnixNs), Voter: req.Msg.Voter, Vocabulary: req.Msg.VocabularyId,
 		UpgradeWait: time.Duration(req.Msg.UpgradeWaitNs),
+		Enforced:    log.Revision(req.Msg.EnforcedRevision),
 	}
 	copy(r.Chain[:], req.Msg.Chain)
 	copy(r.Digest[:], req.Msg.StateDigest)

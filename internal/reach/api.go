@@ -1,6 +1,7 @@
 package reach
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"strings"
@@ -13,8 +14,10 @@ import (
 	"github.com/varve-net/varve/internal/flows"
 	"github.com/varve-net/varve/internal/kit/api/apierr"
 	"github.com/varve-net/varve/internal/kit/api/states"
-	"github.com/varve-net/varve/internal/kit/digestlog"
-	"github.com/varve-net/varve/internal/reach/timeline"
+	"github.com/varve-net/varve/internal/kit/assertion"
+	"github.com/varve-net/varve/internal/kit/feature"
+	"github.com/varve-net/varve/internal/kit/timeline"
+	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/verdict/finding"
 )
 
@@ -23,12 +26,12 @@ const maxRows = 50_000
 
 // Service has the handlers of varve.v1.ReachService.
 type Service struct {
-	States   *states.Reader
-	Auditor  *audit.Auditor
-	Records  *flows.ClusterRecords
-	AllNodes *flows.GatherNodes
-	// Enforced returns which revisions this node has had in force. It may be nil.
-	Enforced   func() ([]digestlog.Record, error)
+	States     *states.Reader
+	Auditor    *audit.Auditor
+	Records    *flows.ClusterRecords
+	AllNodes   *flows.GatherNodes
+	Undo       *audit.UndoService
+	Signer     feature.Signer // nil: the server signs nothing
 	TunnelPort uint16
 }
 
@@ -37,6 +40,11 @@ type facts struct {
 	rows  []*timeline.Row
 	paths []timeline.Path
 	gaps  []finding.Gap
+
+	// Only a document has these.
+	scope         []string // the workloads of the ends that the query names
+	policyChanges []log.Revision
+	assertions    []*assertion.Result
 }
 
 // List implements ReachService.
@@ -55,13 +63,21 @@ func (s *Service) List(
 		return nil, apierr.Invalid("the answer has %d rows, and at most %d are allowed; give both ends, a port, or a shorter period",
 			len(found.rows), maxRows)
 	}
-	out, err := s.response(ctx, q, found)
-	if err != nil {
+	events := s.newEventReader(ctx)
+	out := response(q, found, events)
+	late, err := s.addLate(ctx, q.period, found.rows, out.Rows)
+	if err = cmp.Or(err, events.err); err != nil {
 		return nil, apierr.FromPast(ctx, err)
 	}
-	report := finding.NewReport(finding.Of(found.gaps...)...)
-	if q.isPresent {
-		report.Add(finding.Of(s.States.Stale()...)...)
+	report := s.reportOf(q.period, found.gaps, late)
+	if q.isDocument {
+		out.Document, err = s.document(ctx, q, found, events, req.Msg.Witnesses)
+		if err != nil {
+			return nil, err
+		}
+		if out.Document.Head == nil {
+			report.Add(finding.Gap{Kind: finding.Unsigned})
+		}
 	}
 	ofNodes, err := s.askNodes(ctx, q.period, found.rows, out)
 	if err != nil {
@@ -73,16 +89,29 @@ func (s *Service) List(
 	return connect.NewResponse(out), nil
 }
 
+// reportOf returns a report with some gaps of a period.
+func (s *Service) reportOf(p period, gaps ...[]finding.Gap) finding.Report {
+	if p.isPresent {
+		gaps = append(gaps, s.States.Stale())
+	}
+	return finding.NewReport(finding.Of(slices.Concat(gaps...)...)...)
+}
+
 // find replays the period of a query: once for its rows, or once for each hop of its paths.
 func (s *Service) find(ctx context.Context, q query) (found facts, err error) {
 	gaps := newGapFinder(s.States.Past, q.period)
 	var results []timeline.Result
+	var checker *assertion.Checker
 	follow := func(queries ...timeline.Query) ([]timeline.Result, error) {
-		finder := gaps
-		if results != nil { // the first replay has found all
-			finder = nil
+		w := s.walker(q.period)
+		if results == nil { // the first replay finds all
+			w.gaps = gaps
 		}
-		more, err := walk(ctx, s.States.Past, q.period, finder, queries...)
+		if q.isDocument {
+			checker = newChecker(ctx, w.evaluator, nil)
+			w.also = checker.Step
+		}
+		more, err := w.walk(ctx, queries...)
 		results = append(results, more...)
 		return more, err
 	}
@@ -99,6 +128,9 @@ func (s *Service) find(ctx context.Context, q query) (found facts, err error) {
 		failures = append(failures, r.Failures...)
 	}
 	found.rows, found.gaps = rowsOf(results[0], found.paths, q.hops), gaps.all(ctx, failures)
+	if q.isDocument {
+		found.scope, found.policyChanges, found.assertions = scopeOf(q, results[0]), results[0].PolicyChanges, checker.Finish()
+	}
 	if err := s.checkExists(ctx, q.period, "from", q.From, results[0].Clients); err != nil {
 		return found, err
 	}
@@ -138,6 +170,9 @@ func (s *Service) checkExists(ctx context.Context, p period, field string, end t
 	}
 	if len(workloads) > 0 || !end.OnlyPods() {
 		return nil
+	}
+	if p.sinceNS == p.untilNS && !p.isPresent {
+		return apierr.NotFound("%s: %s had no pod at that time; choose another time, or check the name", field, end)
 	}
 	if end.Kind == timeline.OfService {
 		return apierr.NotFound("%s: no pod was a backend of %s in this period; check the name, or ask about its backends' CIDR", field, end)

@@ -8,8 +8,9 @@ import (
 	"time"
 
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/kit/assertion"
 	"github.com/varve-net/varve/internal/kit/past"
-	"github.com/varve-net/varve/internal/reach/timeline"
+	"github.com/varve-net/varve/internal/kit/timeline"
 	"github.com/varve-net/varve/internal/testkit/testevent"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
@@ -65,7 +66,7 @@ func (q *quarter) Read(_ context.Context, first, last log.Revision, fn func(log.
 
 // newQuarter returns a log in which each workload admits five others. Then it changes: of 100 steps, 70 replace a pod, 25 roll out a
 // workload with a new label, and 5 set a policy.
-func newQuarter(b *testing.B) *quarter {
+func newQuarter(b *testing.B, events int) *quarter {
 	q := &quarter{b: b, random: rand.New(rand.NewPCG(1, 1)), state: fsm.New("default")}
 	q.Writer = testevent.Writer{T: b, Cluster: "default", State: q}
 	for i := range nodes {
@@ -76,7 +77,12 @@ func newQuarter(b *testing.B) *quarter {
 		q.setPolicy(w)
 		q.rollOut(w)
 	}
-	for len(q.records) < quarterEvents {
+	q.grow(events)
+	return q
+}
+
+func (q *quarter) grow(events int) {
+	for len(q.records) < events {
 		switch w, step := q.random.IntN(workloads), q.random.IntN(100); {
 		case step < 70:
 			q.replace(w, step%replicas, q.pods[w][0].Labels["version"])
@@ -86,7 +92,6 @@ func newQuarter(b *testing.B) *quarter {
 			q.setPolicy(w)
 		}
 	}
-	return q
 }
 
 func (q *quarter) setPolicy(w int) {
@@ -124,7 +129,7 @@ func (q *quarter) replace(w, i int, version string) {
 
 // BenchmarkQuarter finds the rows of one workload in a million events. "replay" is the time without a query.
 func BenchmarkQuarter(b *testing.B) {
-	q := newQuarter(b)
+	q := newQuarter(b, quarterEvents)
 	end, err := timeline.ParseEnd(fsm.View{}, "ns7/app7")
 	if err != nil {
 		b.Fatal(err)
@@ -133,7 +138,7 @@ func BenchmarkQuarter(b *testing.B) {
 		b.Run(name, func(b *testing.B) {
 			for b.Loop() {
 				records := past.New(past.Config{Log: q, Cluster: "default"})
-				results, err := walk(b.Context(), records, period{last: records.Newest()}, nil, queries...)
+				results, err := wholeLog(records).walk(b.Context(), queries...)
 				if err != nil {
 					b.Fatal(err)
 				}
@@ -143,4 +148,33 @@ func BenchmarkQuarter(b *testing.B) {
 			}
 		})
 	}
+}
+
+// BenchmarkAssertions checks each event of the quarter against 100 assertions, of all three kinds. Compare it with "replay" above.
+func BenchmarkAssertions(b *testing.B) {
+	q := newQuarter(b, 0)
+	first := log.Revision(len(q.records))
+	for w := range 100 {
+		q.Admin(&eventpb.Event{Payload: &eventpb.Event_AssertionSet{AssertionSet: &eventpb.AssertionSet{
+			Ref:    &eventpb.AssertionRef{Namespace: fmt.Sprint("ns", w%namespaces), Name: fmt.Sprint("app", w)},
+			Expect: eventpb.AssertionSet_Expect(1 + w%3),
+			From:   []string{fmt.Sprint("namespace:ns", (w+1)%namespaces)},
+			To:     fmt.Sprint("app", w),
+			Ports:  []string{"8080"},
+		}}})
+	}
+	const events = 100_000
+	q.grow(int(first) + events)
+	records := past.New(past.Config{Log: q, Cluster: "default"})
+	if _, err := records.View(b.Context(), first); err != nil {
+		b.Fatal(err)
+	}
+	for b.Loop() {
+		w := wholeLog(records)
+		w.period.first, w.also = first, assertion.NewChecker(w.evaluator).Step
+		if _, err := w.walk(b.Context()); err != nil {
+			b.Fatal(err)
+		}
+	}
+	b.ReportMetric(float64(b.Elapsed().Nanoseconds())/float64(b.N)/events, "ns/event")
 }

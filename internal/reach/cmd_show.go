@@ -12,7 +12,7 @@ import (
 	"github.com/varve-net/varve/internal/kit/cli/human"
 	"github.com/varve-net/varve/internal/kit/cli/output"
 	"github.com/varve-net/varve/internal/kit/cli/render"
-	"github.com/varve-net/varve/internal/reach/timeline"
+	"github.com/varve-net/varve/internal/kit/timeline"
 	"github.com/varve-net/varve/internal/x/phrase"
 )
 
@@ -35,7 +35,7 @@ func (p printer) show() {
 	case len(p.Rows) > 0:
 		p.showRows(p.Rows)
 	}
-	p.showChanges()
+	p.showChanges(p.Rows)
 	when := fmt.Sprintf("from %s to %s", p.time(p.Since), p.time(p.Until))
 	if p.isMoment() {
 		when = "at " + p.time(p.Until)
@@ -79,16 +79,16 @@ func (p printer) showRows(rows []*varvev1.ReachRow) {
 		if !p.isMoment() {
 			cells = append(cells, p.opened(r), p.closed(r), p.used(r.Use))
 		}
-		g.Add(append(cells, rules(r))...)
+		g.Add(append(cells, human.OrDash(lines(ruleNames(r)...)))...)
 	}
 	p.out.PrintGrid(g, "")
 	fmt.Fprintln(p.out.Stdout)
 }
 
 // showChanges prints each event that has opened or closed a row, once.
-func (p printer) showChanges() {
+func (p printer) showChanges(rows []*varvev1.ReachRow) {
 	var events []*varvev1.AuditEvent
-	for _, r := range p.Rows {
+	for _, r := range rows {
 		events = append(events, r.OpenedBy, r.ClosedBy)
 	}
 	events = slices.DeleteFunc(events, func(e *varvev1.AuditEvent) bool { return e == nil })
@@ -110,11 +110,8 @@ func lines(all ...string) string {
 }
 
 func (p printer) peer(peer *varvev1.ReachPeer) string {
-	switch {
-	case len(peer.Except) == 0:
-		return peer.Name
-	case p.out.Wide:
-		return peer.Name + " except " + strings.Join(peer.Except, ", ")
+	if len(peer.Except) == 0 || p.out.Wide {
+		return wholePeer(peer)
 	}
 	return peer.Name + " except " + phrase.List(peer.Except, listedExceptions)
 }
@@ -145,12 +142,11 @@ func ports(r *varvev1.ReachRow) string {
 	return lines(all...)
 }
 
-func rules(r *varvev1.ReachRow) string {
-	var names []string
+func ruleNames(r *varvev1.ReachRow) (names []string) {
 	for _, rule := range r.Rules {
 		names = append(names, rule.Name)
 	}
-	return human.OrDash(lines(names...))
+	return names
 }
 
 func (p printer) opened(r *varvev1.ReachRow) string {
@@ -170,13 +166,16 @@ func (p printer) closed(r *varvev1.ReachRow) string {
 	}
 	all := []string{p.change(r.ClosedBy)}
 	for _, late := range r.Late {
-		text := fmt.Sprintf("on %s only at %s", late.Node, p.out.Time(late.UntilUnixNs))
-		if late.UntilUnixNs == notYet {
-			text = "still open on " + late.Node
-		}
-		all = append(all, p.out.Colors.Warn.Sprint(text))
+		all = append(all, p.out.Colors.Warn.Sprint(lateText(late, p.out.Time)))
 	}
 	return lines(all...)
+}
+
+func lateText(late *varvev1.LateNode, clock func(int64) string) string {
+	if late.UntilUnixNs == notYet {
+		return late.Node + " has not confirmed it"
+	}
+	return fmt.Sprintf("%s confirmed it only at %s", late.Node, clock(late.UntilUnixNs))
 }
 
 func (p printer) change(e *varvev1.AuditEvent) string {
@@ -187,16 +186,22 @@ func (p printer) change(e *varvev1.AuditEvent) string {
 }
 
 func (p printer) used(u *varvev1.ReachUse) string {
-	count := human.Times(u.Connections)
+	if u.LastUnixNs == 0 {
+		return timesUsed(u)
+	}
+	return lines(timesUsed(u), "first "+p.out.Time(u.FirstUnixNs), "last "+p.out.Time(u.LastUnixNs))
+}
+
+func timesUsed(u *varvev1.ReachUse) string {
 	switch {
-	case u.LastUnixNs == 0 && u.Complete:
+	case u.GetLastUnixNs() == 0 && u.GetComplete():
 		return "never"
-	case u.LastUnixNs == 0:
+	case u.GetLastUnixNs() == 0:
 		return "not known"
 	case u.Connections == 0: // a summary has counted them for an earlier row
-		count = "yes"
+		return "yes"
 	case !u.Complete:
-		count += " or more"
+		return human.Times(u.Connections) + " or more"
 	}
-	return lines(count, "first "+p.out.Time(u.FirstUnixNs), "last "+p.out.Time(u.LastUnixNs))
+	return human.Times(u.Connections)
 }

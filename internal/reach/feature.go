@@ -17,11 +17,15 @@ func (Feature) Routes(a *feature.API) {
 		Auditor:    a.Use[*audit.Auditor](),
 		Records:    a.Use[*flows.ClusterRecords](),
 		AllNodes:   a.Use[*flows.GatherNodes](),
-		Enforced:   a.Enforced,
+		Undo:       a.Use[*audit.UndoService](),
+		Signer:     a.Signer,
 		TunnelPort: uint16(a.TunnelPort),
 	}
 	a.Handle(varvev1connect.NewReachServiceHandler(s, a.Options))
 }
 
-// Commands adds `varve audit reach`.
-func (Feature) Commands(c *feature.CLI) { c.AddBelow("audit", command(c.Conn, c.Out)) }
+// Commands adds `varve audit reach` and `varve assertion`.
+func (Feature) Commands(c *feature.CLI) {
+	c.AddBelow("audit", command(c.Conn, c.Out))
+	c.Add(feature.SectionChange, assertionCommand(c.Conn, c.Out))
+}

@@ -10,7 +10,7 @@ import (
 	"github.com/varve-net/varve/fsm/recorded"
 	"github.com/varve-net/varve/internal/kit/api/states"
 	"github.com/varve-net/varve/internal/kit/past"
-	"github.com/varve-net/varve/internal/reach/timeline"
+	"github.com/varve-net/varve/internal/kit/timeline"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/verdict/finding"

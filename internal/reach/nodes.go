@@ -2,34 +2,32 @@ package reach
 
 import (
 	"context"
-	"slices"
 
 	"connectrpc.com/connect"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/api/varve/v1/varvev1connect"
-	"github.com/varve-net/varve/fsm/recorded"
 	"github.com/varve-net/varve/internal/flows"
 	"github.com/varve-net/varve/internal/kit/api/apierr"
 	"github.com/varve-net/varve/internal/kit/api/fanout"
 	"github.com/varve-net/varve/internal/kit/coverage"
-	"github.com/varve-net/varve/internal/reach/timeline"
+	"github.com/varve-net/varve/internal/kit/timeline"
 	"github.com/varve-net/varve/verdict/finding"
 )
 
 // askNodes adds to the rows of a response what only the nodes know. It returns what they do not.
 func (s *Service) askNodes(ctx context.Context, p period, rows []*timeline.Row, out *varvev1.ListReachResponse) ([]finding.Finding, error) {
-	if len(rows) == 0 || p.sinceNS == p.untilNS { // one moment has no flows, and closes nothing
+	if len(rows) == 0 || p.sinceNS == p.untilNS { // one moment has no flows
 		return nil, nil
 	}
-	req := &varvev1.NodeReachRequest{Period: &varvev1.FlowPeriod{FromUnixNs: p.sinceNS, ToUnixNs: p.untilNS}, Revisions: closings(rows)}
+	req := &varvev1.NodeReachRequest{Period: &varvev1.FlowPeriod{FromUnixNs: p.sinceNS, ToUnixNs: p.untilNS}}
 	if p.isPresent {
 		req.Period.ToUnixNs = 0
 	}
 	for _, r := range rows {
 		req.Rows = append(req.Rows, matchable(r))
 	}
-	uses, enforced := newUses(len(rows)), map[string][]int64{}
+	uses := newUses(len(rows))
 	covered, err := flows.Gather(ctx, s.AllNodes, flows.GatherQuery[*varvev1.NodeReachResponse]{
 		Period: req.Period,
 		Local: func(ctx context.Context, record *flows.NodeRecord) (*varvev1.NodeReachResponse, error) {
@@ -42,34 +40,25 @@ func (s *Service) askNodes(ctx context.Context, p period, rows []*timeline.Row, 
 			}
 			return resp.Msg, nil
 		},
-		Take: func(node string, answer *varvev1.NodeReachResponse) {
-			uses.merge(answer.Uses)
-			enforced[node] = answer.EnforcedUnixNs
-		},
+		Take: func(_ string, answer *varvev1.NodeReachResponse) { uses.merge(answer.Uses) },
 	})
 	if ctx.Err() != nil {
 		return nil, apierr.FromStream(ctx.Err())
 	}
-	var all []finding.Finding
 	if err != nil { // the rows are of use without flows
-		all = finding.Of(finding.Gap{Kind: finding.UseUnknown, Detail: apierr.Message(err)})
-	} else {
-		out.Coverage = covered
-		all = append(finding.Of(coverage.Gaps(covered)...), coverage.Findings(covered)...)
-		uses.fill(out.Rows, covered)
+		return finding.Of(finding.Gap{Kind: finding.UseUnknown, Detail: apierr.Message(err)}), nil
 	}
-	if !recorded.Log(s.States.Log.View()) {
-		all = slices.Concat(all, addLate(rows, out.Rows, req.Revisions, enforced, s.Records.Now().UnixNano()))
-	}
-	return all, nil
+	out.Coverage = covered
+	uses.fill(out.Rows, covered)
+	return append(finding.Of(coverage.Gaps(covered)...), coverage.Findings(covered)...), nil
 }
 
 // Node implements ReachService.
 func (s *Service) Node(
 	ctx context.Context, req *connect.Request[varvev1.NodeReachRequest],
 ) (*connect.Response[varvev1.NodeReachResponse], error) {
-	if len(req.Msg.Rows) > maxRows || len(req.Msg.Revisions) > maxRows {
-		return nil, apierr.Invalid("rows, revisions: at most %d of each are allowed", maxRows)
+	if len(req.Msg.Rows) > maxRows {
+		return nil, apierr.Invalid("rows: at most %d are allowed", maxRows)
 	}
 	record, err := s.Records.Own(req.Msg.Period)
 	if err != nil {
@@ -96,14 +85,5 @@ func (s *Service) read(ctx context.Context, record *flows.NodeRecord, req *varve
 	if err := record.Read(ctx, record.FromNS, record.ToNS, counter.add, nil); err != nil {
 		return nil, err
 	}
-	out := &varvev1.NodeReachResponse{Coverage: record.Coverage, Uses: counter.uses.used()}
-	if record.Node != s.Records.Node || s.Enforced == nil {
-		return out, nil
-	}
-	inForce, err := s.Enforced()
-	if err != nil {
-		return nil, err
-	}
-	out.EnforcedUnixNs = enforcedSince(inForce, req.Revisions)
-	return out, nil
+	return &varvev1.NodeReachResponse{Coverage: record.Coverage, Uses: counter.uses.used()}, nil
 }

@@ -4,15 +4,14 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"strings"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/fsm/recorded"
+	"github.com/varve-net/varve/internal/kit/api/access"
 	"github.com/varve-net/varve/internal/kit/api/apierr"
 	"github.com/varve-net/varve/internal/kit/past"
-	"github.com/varve-net/varve/internal/reach/timeline"
+	"github.com/varve-net/varve/internal/kit/timeline"
 	"github.com/varve-net/varve/log"
-	"github.com/varve-net/varve/verdict"
 )
 
 // maxHops limits the connections of a path. Each one takes a replay of the period.
@@ -22,7 +21,8 @@ const maxHops = 8
 type query struct {
 	timeline.Query
 	period
-	hops int
+	hops       int
+	isDocument bool
 }
 
 // period has the states from first to last. The first one counts from sinceNS on, and the last one until untilNS.
@@ -37,7 +37,7 @@ type period struct {
 
 func (s *Service) parse(ctx context.Context, req *varvev1.ListReachRequest) (q query, err error) {
 	view := s.States.Log.View()
-	q.TunnelPort, q.hops = s.TunnelPort, int(req.Hops)
+	q.hops, q.isDocument = int(req.Hops), req.Document
 	q.From, err = timeline.ParseEnd(view, req.From)
 	if err != nil {
 		return q, apierr.Invalid("from: %v", err)
@@ -49,12 +49,19 @@ func (s *Service) parse(ctx context.Context, req *varvev1.ListReachRequest) (q q
 	if err := q.checkEnds(); err != nil {
 		return q, err
 	}
-	q.Ports, err = parsePort(req.Port)
+	namespaces, err := q.checkLimit(access.LimitFrom(ctx))
+	if err != nil {
+		return q, err
+	}
+	q.Ports, err = timeline.ParsePort(req.Port)
 	if err != nil {
 		return q, apierr.Invalid("%v", err)
 	}
 	q.period, err = s.period(ctx, req)
-	return q, err
+	if err != nil {
+		return q, err
+	}
+	return q, s.confine(ctx, &q.period, namespaces)
 }
 
 func (q query) checkEnds() error {
@@ -66,6 +73,8 @@ func (q query) checkEnds() error {
 		return apierr.Invalid("from: a connection cannot come from a DNS name; give a CIDR, or NAMESPACE/NAME for a workload")
 	case q.hops > maxHops:
 		return apierr.Invalid("hops: at most %d are allowed", maxHops)
+	case q.hops > 1 && q.isDocument:
+		return apierr.Invalid("hops: a document has no paths; leave it out")
 	case q.hops > 1 && !hasBoth:
 		return apierr.Invalid("hops: a path needs both ends; for the internet, give world as from")
 	case q.hops <= 1 && !q.From.MayHavePods() && !q.To.MayHavePods():
@@ -74,25 +83,20 @@ func (q query) checkEnds() error {
 	return nil
 }
 
-// parsePort reads a port as [verdict.ParsePort] does. A number alone is a port of TCP.
-func parsePort(text string) (verdict.Openings, error) {
-	if text == "" {
-		return nil, nil
-	}
-	if strings.Trim(text, "0123456789") == "" {
-		text += "/tcp"
-	}
-	protocol, port, err := verdict.ParsePort(text)
-	return verdict.Openings{{PortRange: portRange(protocol, port, port)}}, err
+// periodRequest is a request with the fields of a period.
+type periodRequest interface {
+	GetSince() string
+	GetUntil() string
+	GetAt() string
 }
 
 // period finds the period of a request.
-func (s *Service) period(ctx context.Context, req *varvev1.ListReachRequest) (p period, err error) {
-	if req.At != "" && req.Since+req.Until != "" {
+func (s *Service) period(ctx context.Context, req periodRequest) (p period, err error) {
+	if req.GetAt() != "" && req.GetSince()+req.GetUntil() != "" {
 		return p, apierr.Invalid("at: it is one moment; leave out since and until")
 	}
-	field, words := "until", cmp.Or(req.At, req.Until, "now")
-	if req.At != "" {
+	field, words := "until", cmp.Or(req.GetAt(), req.GetUntil(), "now")
+	if req.GetAt() != "" {
 		field = "at"
 	}
 	until, err := s.States.Moment(ctx, field, words)
@@ -100,10 +104,10 @@ func (s *Service) period(ctx context.Context, req *varvev1.ListReachRequest) (p 
 		return p, err
 	}
 	p = period{first: until.Revision, last: until.Revision, sinceNS: until.AskedNS, untilNS: until.AskedNS, isPresent: words == "now"}
-	if req.At != "" {
+	if req.GetAt() != "" {
 		return p, nil
 	}
-	since, isCut, err := s.beginning(ctx, req.Since)
+	since, isCut, err := s.beginning(ctx, req.GetSince())
 	if err != nil {
 		return p, err
 	}

@@ -7,32 +7,19 @@ import (
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/audit"
-	"github.com/varve-net/varve/internal/reach/timeline"
+	"github.com/varve-net/varve/internal/kit/timeline"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/verdict"
 )
 
 // response returns the rows and paths of a query, with the events that have opened and closed them.
-func (s *Service) response(ctx context.Context, q query, found facts) (*varvev1.ListReachResponse, error) {
-	out := &varvev1.ListReachResponse{
-		Since: &varvev1.Moment{Revision: uint64(q.first), TimeUnixNs: q.sinceNS},
-		Until: &varvev1.Moment{Revision: uint64(q.last), TimeUnixNs: q.untilNS},
-	}
-	events := map[log.Revision]*varvev1.AuditEvent{}
+func response(q query, found facts, events *eventReader) *varvev1.ListReachResponse {
+	out := new(varvev1.ListReachResponse)
+	out.Since, out.Until = q.moments()
 	indexes := map[*timeline.Row]uint32{}
 	for i, r := range found.rows {
-		for _, cause := range []log.Revision{r.Opened.Cause, r.Closed.Cause} {
-			if cause == 0 || events[cause] != nil {
-				continue
-			}
-			e, err := s.Auditor.Event(ctx, cause)
-			if err != nil {
-				return nil, err
-			}
-			events[cause] = audit.EventProto(&e)
-		}
-		row := rowProto(r)
-		row.OpenedBy, row.ClosedBy = events[r.Opened.Cause], events[r.Closed.Cause]
+		row := events.row(r)
+		row.Use = new(varvev1.ReachUse)
 		out.Rows, indexes[r] = append(out.Rows, row), uint32(i)
 	}
 	for _, p := range found.paths {
@@ -42,7 +29,38 @@ func (s *Service) response(ctx context.Context, q query, found facts) (*varvev1.
 		}
 		out.Paths = append(out.Paths, path)
 	}
-	return out, nil
+	return out
+}
+
+func (p period) moments() (since, until *varvev1.Moment) {
+	return &varvev1.Moment{Revision: uint64(p.first), TimeUnixNs: p.sinceNS}, &varvev1.Moment{Revision: uint64(p.last), TimeUnixNs: p.untilNS}
+}
+
+// eventReader reads each event of an answer once.
+type eventReader struct {
+	read  func(log.Revision) (audit.Event, error)
+	known map[log.Revision]*varvev1.AuditEvent
+	err   error // the first one
+}
+
+func (s *Service) newEventReader(ctx context.Context) *eventReader {
+	read := func(revision log.Revision) (audit.Event, error) { return s.Auditor.Event(ctx, revision) }
+	return &eventReader{read: read, known: map[log.Revision]*varvev1.AuditEvent{}}
+}
+
+// event returns nil for revision 0, and after an error.
+func (r *eventReader) event(revision log.Revision) *varvev1.AuditEvent {
+	if revision != 0 && r.known[revision] == nil && r.err == nil {
+		e, err := r.read(revision)
+		r.known[revision], r.err = audit.EventProto(&e), err
+	}
+	return r.known[revision]
+}
+
+func (r *eventReader) row(row *timeline.Row) *varvev1.ReachRow {
+	out := rowProto(row)
+	out.OpenedBy, out.ClosedBy = r.event(row.Opened.Cause), r.event(row.Closed.Cause)
+	return out
 }
 
 // matchable returns those fields of a row by which a node finds its flows.
@@ -62,7 +80,7 @@ func matchable(r *timeline.Row) *varvev1.ReachRow {
 
 func rowProto(r *timeline.Row) *varvev1.ReachRow {
 	out := matchable(r)
-	out.Ports, out.Use = portsText(r.Ports), new(varvev1.ReachUse)
+	out.Ports = timeline.PortsText(r.Ports)
 	out.OnlyByAudit, out.OnlySomeRequests = r.Limits&verdict.OnlyByAudit != 0, r.Limits&verdict.OnlySomeRequests != 0
 	for _, rule := range r.Rules {
 		out.Rules = append(out.Rules, &varvev1.ReachRule{Name: rule.String(), Revision: uint64(rule.Revision)})
@@ -75,7 +93,7 @@ func rowProto(r *timeline.Row) *varvev1.ReachRow {
 }
 
 func peerProto(p timeline.Peer) *varvev1.ReachPeer {
-	return &varvev1.ReachPeer{Kind: string(p.Kind), Name: p.Name, Except: strings.Fields(p.Except)}
+	return &varvev1.ReachPeer{Kind: string(p.Kind), Name: p.Name, Except: strings.Fields(p.Except), ClusterWide: p.ClusterWide}
 }
 
 func viaProto(v timeline.Via) *varvev1.ReachVia {

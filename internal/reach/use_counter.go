@@ -11,8 +11,8 @@ import (
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/flows"
+	"github.com/varve-net/varve/internal/kit/timeline"
 	"github.com/varve-net/varve/internal/kit/workload"
-	"github.com/varve-net/varve/internal/reach/timeline"
 	"github.com/varve-net/varve/policy"
 )
 
@@ -144,9 +144,9 @@ func (c *counter) addTo(rows []countedRow, f *flows.Flow) {
 
 func (r countedRow) hasPorts(f *flows.Flow) bool {
 	first, last := f.Ports()
-	ports := portRange(f.Protocol, first, last)
+	ports := timeline.PortRange(f.Protocol, first, last)
 	return slices.ContainsFunc(r.PortRanges, func(p *varvev1.ReachPorts) bool {
-		return ports.Overlaps(portRange(uint8(p.Protocol), uint16(p.First), uint16(p.Last)))
+		return ports.Overlaps(timeline.PortRange(uint8(p.Protocol), uint16(p.First), uint16(p.Last)))
 	})
 }
 

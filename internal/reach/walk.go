@@ -7,7 +7,7 @@ import (
 	"github.com/varve-net/varve/fsm/recorded"
 	"github.com/varve-net/varve/internal/audit"
 	"github.com/varve-net/varve/internal/kit/past"
-	"github.com/varve-net/varve/internal/reach/timeline"
+	"github.com/varve-net/varve/internal/kit/timeline"
 	"github.com/varve-net/varve/internal/restore"
 	"github.com/varve-net/varve/internal/x/progress"
 	"github.com/varve-net/varve/log"
@@ -36,24 +36,44 @@ func (b *batch) continues(r *log.Record, e *eventpb.Event) bool {
 	return inListing || previous.Same(b.group)
 }
 
-// walk replays a period for some queries. It gives them each state that nodes may have enforced, so none within a [batch].
-// gaps may be nil.
-func walk(ctx context.Context, records *past.Past, p period, gaps *gapFinder, queries ...timeline.Query) ([]timeline.Result, error) {
+// stepper takes the states of a period, as [timeline.Timeline.Step] does.
+type stepper func(state timeline.State, timeNS int64)
+
+// walker replays a period.
+type walker struct {
+	records   *past.Past
+	period    period
+	evaluator *timeline.Evaluator
+	// gaps and also may be nil.
+	gaps *gapFinder
+	also stepper
+}
+
+func (s *Service) walker(p period) walker {
+	return walker{records: s.States.Past, period: p, evaluator: timeline.NewEvaluator(s.TunnelPort)}
+}
+
+// walk gives some queries each state that nodes may have enforced, so none within a [batch].
+func (w walker) walk(ctx context.Context, queries ...timeline.Query) ([]timeline.Result, error) {
 	var lines []*timeline.Timeline
 	for _, q := range queries {
-		lines = append(lines, timeline.New(q))
+		lines = append(lines, timeline.New(q, w.evaluator))
 	}
 	var last batch
-	err := records.Observe(ctx, p.first, p.last, func(state *fsm.State, next *log.Record, e *eventpb.Event) error {
+	p := w.period
+	err := w.records.Observe(ctx, p.first, p.last, func(state *fsm.State, next *log.Record, e *eventpb.Event) error {
 		view := state.Peek()
 		if !last.continues(next, e) {
 			timeNS := max(view.TimeNS(), p.sinceNS)
 			for _, line := range lines {
 				line.Step(state, timeNS)
 			}
-			gaps.step(ctx, state, timeNS)
+			if w.also != nil {
+				w.also(state, timeNS)
+			}
+			w.gaps.step(ctx, state, timeNS)
 		}
-		gaps.note(next, e)
+		w.gaps.note(next, e)
 		if done := int(view.Revision() - p.first); done%progressEvery == 0 {
 			progress.Report("events replayed", done, int(p.last-p.first))
 		}

@@ -5,7 +5,7 @@ import (
 
 	"github.com/varve-net/varve/fsm/recorded"
 	"github.com/varve-net/varve/internal/kit/past"
-	"github.com/varve-net/varve/internal/reach/timeline"
+	"github.com/varve-net/varve/internal/kit/timeline"
 	"github.com/varve-net/varve/internal/testkit/memlog"
 	"github.com/varve-net/varve/internal/testkit/testevent"
 	"github.com/varve-net/varve/log/eventpb"
@@ -38,9 +38,13 @@ func TestAStateWithinABatchHasNoRows(t *testing.T) {
 		}
 		records := past.New(past.Config{Log: l, Cluster: "default"})
 		q := timeline.Query{From: timeline.Workloads("default/web"), To: timeline.Workloads("default/db")}
-		results, err := walk(t.Context(), records, period{last: records.Newest()}, nil, q)
+		results, err := wholeLog(records).walk(t.Context(), q)
 		if err != nil || len(results[0].Rows) != c.rows {
 			t.Errorf("%s: %v, %+v; want %d rows", name, err, results, c.rows)
 		}
 	}
+}
+
+func wholeLog(records *past.Past) walker {
+	return walker{records: records, period: period{last: records.Newest()}, evaluator: timeline.NewEvaluator(0)}
 }

@@ -24,6 +24,8 @@ type Sources struct {
 	Hubble intake.Address
 	// HubbleFiles have the output of `hubble observe -o jsonpb`.
 	HubbleFiles []string
+	// Assertions is the path for an [AssertionKeeper], or empty.
+	Assertions string
 }
 
 // Check refuses settings with which a recorder cannot work.
@@ -33,6 +35,9 @@ func (r Sources) Check(c *node.Config) error {
 		if info, failed := os.Stat(path); failed != nil || info.IsDir() {
 			err = errors.Join(err, fmt.Errorf("hubble-file: %s is no file; write one with `hubble observe -o jsonpb`", path))
 		}
+	}
+	if _, failed := os.Stat(r.Assertions); failed != nil && r.Assertions != "" {
+		err = errors.Join(err, fmt.Errorf("assertions: %w; name a file or a folder with their manifests", failed))
 	}
 	if c.FlowStoreMaxBytes == 0 && (r.Hubble.Server != "" || len(r.HubbleFiles) > 0) {
 		err = errors.Join(err, errors.New("flow-store-max-bytes: 0 records no flows; leave it out, or give no Hubble"))

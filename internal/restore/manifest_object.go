@@ -5,6 +5,7 @@ import (
 	"net/netip"
 	"slices"
 
+	"github.com/varve-net/varve/internal/kit/assertion"
 	"github.com/varve-net/varve/internal/service"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/policy"
@@ -39,6 +40,8 @@ func manifestValue(o *eventpb.Object) (value any) {
 		value = object{"apiVersion": "multicluster.x-k8s.io/v1alpha1", "kind": "ServiceExport", "metadata": object{
 			"name": ref.Name, "namespace": ref.Namespace,
 		}}
+	case *eventpb.Object_Assertion:
+		value = assertion.ManifestOf(v.Assertion)
 	case *eventpb.Object_Edge:
 		value = edgeObject(v.Edge)
 	}

@@ -187,6 +187,13 @@ var ownPolicy = cnp("a", "api", `{endpointSelector: {matchLabels: {app: api}},
 var strictPolicy = cnp("a", "api", `{endpointSelector: {matchLabels: {app: api}},
  ingress: [{fromEndpoints: [{matchLabels: {app: other}}, {matchLabels: {io.kubernetes.pod.namespace: b, app: friend}}]}]}`)
 
+// onlyWeb returns an assertion that team B's pods violate.
+func onlyWeb(namespace, name string) *eventpb.Event {
+	return &eventpb.Event{Payload: &eventpb.Event_AssertionSet{AssertionSet: &eventpb.AssertionSet{
+		Ref: &eventpb.AssertionRef{Namespace: namespace, Name: name}, Expect: eventpb.AssertionSet_ONLY, From: []string{"a/web"}, To: "a/api",
+	}}}
+}
+
 func newTeams(t *testing.T) *teams {
 	t.Helper()
 	k := &teams{remoteKit: newRemoteKit(t, newAuthority(t), func(c *Config) {
@@ -219,6 +226,8 @@ func newTeams(t *testing.T) *teams {
 	k.setPolicy(authorB, cnp("b", "outgoing", "{endpointSelector: {matchLabels: {app: client-"+marker+"}}, egress: [{toEndpoints: [{}]}, "+
 		"{toEndpoints: "+ofA+", "+fmt.Sprintf(secretPaths, ", {path: /orders}")+"}]}"))
 	k.setPolicy("anna", ownPolicy)
+	k.change("anna", onlyWeb("a", "api"))
+	k.change(authorB, onlyWeb("b", marker))
 	k.step()
 
 	k.change(authorB, noteTo("deploy/"+marker, `{"why": "`+marker+`"}`))

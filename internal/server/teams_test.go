@@ -81,6 +81,7 @@ func (k *teams) nosyChoices() [][]fields {
 			connections = append(connections, fields{"from": end, "to": other}, fields{"from": other, "to": end})
 		}
 	}
+	connections = append(connections, fields{"to": "a/web"}, fields{"from": "a/web"}, fields{"to": "namespace:a"})
 	for _, at := range append(k.moments[:len(k.moments)-1:len(k.moments)-1], "") {
 		moments = append(moments, fields{"at": at})
 	}
@@ -91,6 +92,8 @@ func (k *teams) nosyChoices() [][]fields {
 		moments,
 		{{"port": "80/tcp"}, {"port": "80/tcp", "request": fields{"path": "/orders"}}, dns},
 		{{"name": "a/web"}, {"name": "a/api"}, {"name": "b/db"}, {"name": "b/client"}},
+		{{"document": true, "port": ""}, {"document": false, "port": ""}},
+		{{"since": "1", "at": "", "names": []string{}}, {"names": []string{}}},
 		{{"allNodes": true}, {"allNodes": false}},
 		{{"filter": fields{}}, {"filter": fields{"map": fields{}}}, {"filter": fields{"seenBy": fields{"namespaces": []string{"b"}}}}},
 		{{"namespaces": []string{}}, {"namespaces": []string{"b"}}},
@@ -137,6 +140,7 @@ func TestNoCallShowsAnotherTeam(t *testing.T) {
 		"FlowService.Observe": true, "WorkloadService.Get": true, "OutageService.List": true,
 		"TrafficService.Timeline": true, "TrafficService.Map": true,
 		"TrafficService.Explain": true, "AgentService.Status": true, "AgentService.OpenPage": true,
+		"ReachService.List": true, "ReachService.CheckAssertions": true,
 	}
 	if diff := cmp.Diff(want, answered); diff != "" || len(all) < 90 {
 		t.Errorf("of %d calls, these are answered (-want +got):\n%s", len(all), diff)

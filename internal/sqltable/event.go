@@ -137,7 +137,7 @@ func objectOf(stream string) (namespace, name string) {
 	switch kind {
 	case "namespace":
 		return rest, rest
-	case "policy", "endpoint", "workload", "service", "backends", "export", "dns":
+	case "policy", "endpoint", "workload", "service", "backends", "export", "dns", "assertion":
 		if namespace, name, ok := strings.Cut(rest, "/"); ok {
 			return namespace, name
 		}

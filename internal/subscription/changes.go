@@ -42,6 +42,7 @@ var objectKinds = map[string]objectKind{
 	"backend-list": {"backends", log.KindBackendsChanged, log.KindBackendsDeleted},
 	"cluster":      {"clustermesh", log.KindClusterConnected, log.KindClusterDisconnected},
 	"export":       {"export", log.KindServiceExported, log.KindServiceUnexported},
+	"assertion":    {"assertion", log.KindAssertionSet, log.KindAssertionDeleted},
 	"edge":         {"edge", log.KindEdgeSet, log.KindEdgeDeleted},
 }
 

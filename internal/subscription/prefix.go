@@ -14,7 +14,7 @@ type folder struct {
 }
 
 var folders = map[string]folder{
-	"backends": {parts: 3}, "backup": {parts: 2}, "checks": {parts: 3}, "clustermesh": {parts: 2}, "condition": {parts: 2},
+	"assertion": {parts: 3}, "backends": {parts: 3}, "backup": {parts: 2}, "checks": {parts: 3}, "clustermesh": {parts: 2}, "condition": {parts: 2},
 	"credential": {parts: 2}, "dns": {parts: 3}, "encryption": {parts: 2}, "endpoint": {parts: 3}, "export": {parts: 3},
 	"group": {}, "namespace": {parts: 2}, "node": {parts: 2}, "note": {}, "restore": {parts: 2}, "service": {parts: 3}, "session": {},
 

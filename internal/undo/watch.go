@@ -27,7 +27,7 @@ const (
 )
 
 // watchedStreams are those that a write to Kubernetes can change.
-var watchedStreams = []string{"policy", "service", "backends", "namespace", "endpoint", "node", "edge", "export"}
+var watchedStreams = []string{"policy", "service", "backends", "namespace", "endpoint", "node", "edge", "export", "assertion"}
 
 // watch is the guard of one command.
 type watch struct {

@@ -73,13 +73,14 @@ func (a *agent) serve(ctx context.Context, n *node.Agent) error {
 	voters := &witnesses{admission: admission, voters: func() []fanout.Node { return otherVoters(n) }, view: n.Log.View, logger: n.Logger}
 	n.API.Provide(voters)
 	r := &reviewer{
-		admission: admission,
-		view:      n.Log.View,
-		replay:    &hurriedReplay{service: func() replayer { return n.Served().Use[replayer]() }, turn: make(chan struct{}, 1)},
-		filter:    func() teamFilter { return n.Served().Use[teamFilter]() },
-		tell:      voters.tell,
-		counts:    &a.counts,
-		logger:    n.Logger,
+		admission:  admission,
+		view:       n.Log.View,
+		tunnelPort: uint16(n.API.TunnelPort),
+		replay:     &hurriedReplay{service: func() replayer { return n.Served().Use[replayer]() }, turn: make(chan struct{}, 1)},
+		filter:     func() teamFilter { return n.Served().Use[teamFilter]() },
+		tell:       voters.tell,
+		counts:     &a.counts,
+		logger:     n.Logger,
 	}
 	l, handler, err := a.listen(ctx, n, r.handler())
 	if err != nil {

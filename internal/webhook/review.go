@@ -1,11 +1,13 @@
 package webhook
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"log/slog"
 	"net/http"
+	"sync"
 	"time"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
@@ -32,10 +34,11 @@ type teamFilter interface {
 
 // reviewer answers AdmissionReviews. It believes its callers.
 type reviewer struct {
-	admission orchestrator.Admission
-	view      func() fsm.View
-	replay    *hurriedReplay
-	filter    func() teamFilter
+	admission  orchestrator.Admission
+	view       func() fsm.View
+	tunnelPort uint16
+	replay     *hurriedReplay
+	filter     func() teamFilter
 	// tell is [witnesses.tell].
 	tell   func(context.Context, orchestrator.Attempt) <-chan struct{}
 	counts *counts
@@ -115,7 +118,8 @@ func (r *reviewer) answerInTime(ctx context.Context, w *orchestrator.Write, s si
 }
 
 func (r *reviewer) answer(ctx context.Context, w *orchestrator.Write, s sight, deadline time.Time) (answer, error) {
-	p, err := r.admission.Propose(ctx, r.view(), w)
+	view := r.view()
+	p, err := r.admission.Propose(ctx, view, w)
 	if err != nil {
 		return answer{}, err
 	}
@@ -127,6 +131,12 @@ func (r *reviewer) answer(ctx context.Context, w *orchestrator.Write, s sight, d
 	if err != nil {
 		return answer{}, err
 	}
+	var checking sync.WaitGroup
+	var checkErr error
+	checking.Go(func() {
+		defer rescue(r.logger, func(err error) { checkErr = err })
+		said.assertions, checkErr = effectsOf(view, p.Objects, r.tunnelPort)
+	})
 	q := replay.ObjectsQuery{Objects: p.Objects, Within: said.limit, Deadline: deadline}
 	if p.Confined && s != seesNamespace { // that is faster
 		q.Within = tenant.Of(p.Namespace)
@@ -135,10 +145,13 @@ func (r *reviewer) answer(ctx context.Context, w *orchestrator.Write, s sight, d
 	if err == nil && said.limit != nil {
 		said.replay, err = r.filter().VisibleReplay(said.limit, said.replay)
 	}
-	if err != nil {
-		return answer{}, err
-	}
+	checking.Wait()
 	said.now = time.Now()
+	if err = cmp.Or(err, checkErr); err != nil {
+		failed := r.failure(err, s)
+		failed.warnings = append(said.ofAssertions(), failed.warnings...)
+		return failed, nil
+	}
 	return said.answer(), nil
 }
 

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/internal/kit/assertion"
 	"github.com/varve-net/varve/internal/kit/cli/human"
 	"github.com/varve-net/varve/internal/kit/orchestrator"
 	"github.com/varve-net/varve/internal/kit/tenant"
@@ -17,7 +18,7 @@ import (
 )
 
 // The API server keeps 4,096 characters of warnings. If there are more, it shortens each to 256 and drops the later ones. These
-// limits give at most 15 warnings.
+// limits give at most 18 warnings, with the most important ones first.
 const (
 	maxWarningRunes = 256
 	maxCuts         = 5
@@ -33,15 +34,16 @@ const (
 
 // warnings words the result of a review.
 type warnings struct {
-	proposal *orchestrator.Proposal
-	limit    *tenant.Limit
-	replay   *varvev1.AuditReplayResponse // after the filter for the limit; nil if no object changes
-	late     bool                         // the replay covers only the last minutes
-	now      time.Time
+	proposal   *orchestrator.Proposal
+	limit      *tenant.Limit
+	replay     *varvev1.AuditReplayResponse // after the filter for the limit; nil if no object changes
+	assertions []assertion.Effect
+	late       bool // the replay covers only the last minutes
+	now        time.Time
 }
 
 func (w *warnings) answer() answer {
-	var all []string
+	all := w.ofAssertions()
 	if w.proposal.Problem != "" {
 		all = append(all, "varve cannot use this as it is written: "+w.proposal.Problem)
 	}

@@ -639,6 +639,58 @@ func (Requirement_Operator) EnumDescriptor() ([]byte, []int) {
 	return file_log_eventpb_event_proto_rawDescGZIP(), []int{24, 0}
 }
 
+type AssertionSet_Expect int32
+
+const (
+	AssertionSet_EXPECT_UNSPECIFIED AssertionSet_Expect = 0
+	AssertionSet_ONLY               AssertionSet_Expect = 1 // no other client can connect to the servers
+	AssertionSet_NEVER              AssertionSet_Expect = 2 // none of the clients can connect
+	AssertionSet_ALWAYS             AssertionSet_Expect = 3 // each pod of the clients can connect to each server, at each of the ports
+)
+
+// Enum value maps for AssertionSet_Expect.
+var (
+	AssertionSet_Expect_name = map[int32]string{
+		0: "EXPECT_UNSPECIFIED",
+		1: "ONLY",
+		2: "NEVER",
+		3: "ALWAYS",
+	}
+	AssertionSet_Expect_value = map[string]int32{
+		"EXPECT_UNSPECIFIED": 0,
+		"ONLY":               1,
+		"NEVER":              2,
+		"ALWAYS":             3,
+	}
+)
+
+func (x AssertionSet_Expect) Enum() *AssertionSet_Expect {
+	p := new(AssertionSet_Expect)
+	*p = x
+	return p
+}
+
+func (x AssertionSet_Expect) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (AssertionSet_Expect) Descriptor() protoreflect.EnumDescriptor {
+	return file_log_eventpb_event_proto_enumTypes[11].Descriptor()
+}
+
+func (AssertionSet_Expect) Type() protoreflect.EnumType {
+	return &file_log_eventpb_event_proto_enumTypes[11]
+}
+
+func (x AssertionSet_Expect) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use AssertionSet_Expect.Descriptor instead.
+func (AssertionSet_Expect) EnumDescriptor() ([]byte, []int) {
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{41, 0}
+}
+
 // Event is something that happened or was asked for, as its proposer and the leader
 // encoded it. The log stores these bytes, and the hash chain covers them.
 // They are never encoded again. Revision and chain value
@@ -699,6 +751,8 @@ type Event struct {
 	//	*Event_PolicyDeleted
 	//	*Event_NamespaceSet
 	//	*Event_NamespaceDeleted
+	//	*Event_AssertionSet
+	//	*Event_AssertionDeleted
 	//	*Event_EndpointCreated
 	//	*Event_EndpointUpdated
 	//	*Event_EndpointDeleted
@@ -912,6 +966,24 @@ func (x *Event) GetNamespaceDeleted() *NamespaceDeleted {
 	if x != nil {
 		if x, ok := x.Payload.(*Event_NamespaceDeleted); ok {
 			return x.NamespaceDeleted
+		}
+	}
+	return nil
+}
+
+func (x *Event) GetAssertionSet() *AssertionSet {
+	if x != nil {
+		if x, ok := x.Payload.(*Event_AssertionSet); ok {
+			return x.AssertionSet
+		}
+	}
+	return nil
+}
+
+func (x *Event) GetAssertionDeleted() *AssertionDeleted {
+	if x != nil {
+		if x, ok := x.Payload.(*Event_AssertionDeleted); ok {
+			return x.AssertionDeleted
 		}
 	}
 	return nil
@@ -1378,6 +1450,14 @@ type Event_NamespaceDeleted struct {
 	NamespaceDeleted *NamespaceDeleted `protobuf:"bytes,21,opt,name=namespace_deleted,json=namespaceDeleted,proto3,oneof"` // role=admin stream=namespace/{name}
 }
 
+type Event_AssertionSet struct {
+	AssertionSet *AssertionSet `protobuf:"bytes,24,opt,name=assertion_set,json=assertionSet,proto3,oneof"` // role=admin stream=assertion/{ref.namespace}/{ref.name}
+}
+
+type Event_AssertionDeleted struct {
+	AssertionDeleted *AssertionDeleted `protobuf:"bytes,25,opt,name=assertion_deleted,json=assertionDeleted,proto3,oneof"` // role=admin stream=assertion/{ref.namespace}/{ref.name}
+}
+
 type Event_EndpointCreated struct {
 	EndpointCreated *EndpointCreated `protobuf:"bytes,32,opt,name=endpoint_created,json=endpointCreated,proto3,oneof"` // role=node stream=endpoint/{ref.namespace}/{ref.name} owner={node}
 }
@@ -1581,6 +1661,10 @@ func (*Event_PolicyDeleted) isEvent_Payload() {}
 func (*Event_NamespaceSet) isEvent_Payload() {}
 
 func (*Event_NamespaceDeleted) isEvent_Payload() {}
+
+func (*Event_AssertionSet) isEvent_Payload() {}
+
+func (*Event_AssertionDeleted) isEvent_Payload() {}
 
 func (*Event_EndpointCreated) isEvent_Payload() {}
 
@@ -4812,6 +4896,189 @@ func (x *NodeAssessed) GetWrong() string {
 	return ""
 }
 
+type AssertionRef struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Namespace     string                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	Name          string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AssertionRef) Reset() {
+	*x = AssertionRef{}
+	mi := &file_log_eventpb_event_proto_msgTypes[40]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AssertionRef) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AssertionRef) ProtoMessage() {}
+
+func (x *AssertionRef) ProtoReflect() protoreflect.Message {
+	mi := &file_log_eventpb_event_proto_msgTypes[40]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AssertionRef.ProtoReflect.Descriptor instead.
+func (*AssertionRef) Descriptor() ([]byte, []int) {
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{40}
+}
+
+func (x *AssertionRef) GetNamespace() string {
+	if x != nil {
+		return x.Namespace
+	}
+	return ""
+}
+
+func (x *AssertionRef) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+// AssertionSet stores a statement about who can connect to whom, and replaces one of the same name. It changes no verdict.
+type AssertionSet struct {
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Ref    *AssertionRef          `protobuf:"bytes,1,opt,name=ref,proto3" json:"ref,omitempty"`
+	Expect AssertionSet_Expect    `protobuf:"varint,2,opt,name=expect,proto3,enum=varve.event.v1.AssertionSet_Expect" json:"expect,omitempty"`
+	// The clients and the servers, as `varve audit reach` takes them. A name without a namespace is in that of ref.
+	From          []string `protobuf:"bytes,3,rep,name=from,proto3" json:"from,omitempty"`
+	To            string   `protobuf:"bytes,4,opt,name=to,proto3" json:"to,omitempty"`
+	Ports         []string `protobuf:"bytes,5,rep,name=ports,proto3" json:"ports,omitempty"` // such as "5432" or "53/udp"; none: all
+	Description   string   `protobuf:"bytes,6,opt,name=description,proto3" json:"description,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AssertionSet) Reset() {
+	*x = AssertionSet{}
+	mi := &file_log_eventpb_event_proto_msgTypes[41]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AssertionSet) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AssertionSet) ProtoMessage() {}
+
+func (x *AssertionSet) ProtoReflect() protoreflect.Message {
+	mi := &file_log_eventpb_event_proto_msgTypes[41]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AssertionSet.ProtoReflect.Descriptor instead.
+func (*AssertionSet) Descriptor() ([]byte, []int) {
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{41}
+}
+
+func (x *AssertionSet) GetRef() *AssertionRef {
+	if x != nil {
+		return x.Ref
+	}
+	return nil
+}
+
+func (x *AssertionSet) GetExpect() AssertionSet_Expect {
+	if x != nil {
+		return x.Expect
+	}
+	return AssertionSet_EXPECT_UNSPECIFIED
+}
+
+func (x *AssertionSet) GetFrom() []string {
+	if x != nil {
+		return x.From
+	}
+	return nil
+}
+
+func (x *AssertionSet) GetTo() string {
+	if x != nil {
+		return x.To
+	}
+	return ""
+}
+
+func (x *AssertionSet) GetPorts() []string {
+	if x != nil {
+		return x.Ports
+	}
+	return nil
+}
+
+func (x *AssertionSet) GetDescription() string {
+	if x != nil {
+		return x.Description
+	}
+	return ""
+}
+
+// AssertionDeleted removes an assertion.
+type AssertionDeleted struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Ref           *AssertionRef          `protobuf:"bytes,1,opt,name=ref,proto3" json:"ref,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AssertionDeleted) Reset() {
+	*x = AssertionDeleted{}
+	mi := &file_log_eventpb_event_proto_msgTypes[42]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AssertionDeleted) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AssertionDeleted) ProtoMessage() {}
+
+func (x *AssertionDeleted) ProtoReflect() protoreflect.Message {
+	mi := &file_log_eventpb_event_proto_msgTypes[42]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AssertionDeleted.ProtoReflect.Descriptor instead.
+func (*AssertionDeleted) Descriptor() ([]byte, []int) {
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{42}
+}
+
+func (x *AssertionDeleted) GetRef() *AssertionRef {
+	if x != nil {
+		return x.Ref
+	}
+	return nil
+}
+
 type ServiceRef struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Namespace     string                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
@@ -4822,7 +5089,7 @@ type ServiceRef struct {
 
 func (x *ServiceRef) Reset() {
 	*x = ServiceRef{}
-	mi := &file_log_eventpb_event_proto_msgTypes[40]
+	mi := &file_log_eventpb_event_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4834,7 +5101,7 @@ func (x *ServiceRef) String() string {
 func (*ServiceRef) ProtoMessage() {}
 
 func (x *ServiceRef) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[40]
+	mi := &file_log_eventpb_event_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4847,7 +5114,7 @@ func (x *ServiceRef) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceRef.ProtoReflect.Descriptor instead.
 func (*ServiceRef) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{40}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *ServiceRef) GetNamespace() string {
@@ -4910,7 +5177,7 @@ type ServiceSet struct {
 
 func (x *ServiceSet) Reset() {
 	*x = ServiceSet{}
-	mi := &file_log_eventpb_event_proto_msgTypes[41]
+	mi := &file_log_eventpb_event_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4922,7 +5189,7 @@ func (x *ServiceSet) String() string {
 func (*ServiceSet) ProtoMessage() {}
 
 func (x *ServiceSet) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[41]
+	mi := &file_log_eventpb_event_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4935,7 +5202,7 @@ func (x *ServiceSet) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceSet.ProtoReflect.Descriptor instead.
 func (*ServiceSet) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{41}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *ServiceSet) GetRef() *ServiceRef {
@@ -5124,7 +5391,7 @@ type ServicePort struct {
 
 func (x *ServicePort) Reset() {
 	*x = ServicePort{}
-	mi := &file_log_eventpb_event_proto_msgTypes[42]
+	mi := &file_log_eventpb_event_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5136,7 +5403,7 @@ func (x *ServicePort) String() string {
 func (*ServicePort) ProtoMessage() {}
 
 func (x *ServicePort) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[42]
+	mi := &file_log_eventpb_event_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5149,7 +5416,7 @@ func (x *ServicePort) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServicePort.ProtoReflect.Descriptor instead.
 func (*ServicePort) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{42}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *ServicePort) GetName() string {
@@ -5220,7 +5487,7 @@ type HealthCheck struct {
 
 func (x *HealthCheck) Reset() {
 	*x = HealthCheck{}
-	mi := &file_log_eventpb_event_proto_msgTypes[43]
+	mi := &file_log_eventpb_event_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5232,7 +5499,7 @@ func (x *HealthCheck) String() string {
 func (*HealthCheck) ProtoMessage() {}
 
 func (x *HealthCheck) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[43]
+	mi := &file_log_eventpb_event_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5245,7 +5512,7 @@ func (x *HealthCheck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HealthCheck.ProtoReflect.Descriptor instead.
 func (*HealthCheck) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{43}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *HealthCheck) GetPort() uint32 {
@@ -5309,7 +5576,7 @@ type BackendsRef struct {
 
 func (x *BackendsRef) Reset() {
 	*x = BackendsRef{}
-	mi := &file_log_eventpb_event_proto_msgTypes[44]
+	mi := &file_log_eventpb_event_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5321,7 +5588,7 @@ func (x *BackendsRef) String() string {
 func (*BackendsRef) ProtoMessage() {}
 
 func (x *BackendsRef) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[44]
+	mi := &file_log_eventpb_event_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5334,7 +5601,7 @@ func (x *BackendsRef) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackendsRef.ProtoReflect.Descriptor instead.
 func (*BackendsRef) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{44}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *BackendsRef) GetNamespace() string {
@@ -5362,7 +5629,7 @@ type ServiceDeleted struct {
 
 func (x *ServiceDeleted) Reset() {
 	*x = ServiceDeleted{}
-	mi := &file_log_eventpb_event_proto_msgTypes[45]
+	mi := &file_log_eventpb_event_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5374,7 +5641,7 @@ func (x *ServiceDeleted) String() string {
 func (*ServiceDeleted) ProtoMessage() {}
 
 func (x *ServiceDeleted) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[45]
+	mi := &file_log_eventpb_event_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5387,7 +5654,7 @@ func (x *ServiceDeleted) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceDeleted.ProtoReflect.Descriptor instead.
 func (*ServiceDeleted) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{45}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *ServiceDeleted) GetRef() *ServiceRef {
@@ -5415,7 +5682,7 @@ type BackendsChanged struct {
 
 func (x *BackendsChanged) Reset() {
 	*x = BackendsChanged{}
-	mi := &file_log_eventpb_event_proto_msgTypes[46]
+	mi := &file_log_eventpb_event_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5427,7 +5694,7 @@ func (x *BackendsChanged) String() string {
 func (*BackendsChanged) ProtoMessage() {}
 
 func (x *BackendsChanged) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[46]
+	mi := &file_log_eventpb_event_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5440,7 +5707,7 @@ func (x *BackendsChanged) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackendsChanged.ProtoReflect.Descriptor instead.
 func (*BackendsChanged) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{46}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *BackendsChanged) GetRef() *BackendsRef {
@@ -5494,7 +5761,7 @@ type BackendPorts struct {
 
 func (x *BackendPorts) Reset() {
 	*x = BackendPorts{}
-	mi := &file_log_eventpb_event_proto_msgTypes[47]
+	mi := &file_log_eventpb_event_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5506,7 +5773,7 @@ func (x *BackendPorts) String() string {
 func (*BackendPorts) ProtoMessage() {}
 
 func (x *BackendPorts) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[47]
+	mi := &file_log_eventpb_event_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5519,7 +5786,7 @@ func (x *BackendPorts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackendPorts.ProtoReflect.Descriptor instead.
 func (*BackendPorts) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{47}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *BackendPorts) GetPorts() []*BackendPort {
@@ -5540,7 +5807,7 @@ type BackendPort struct {
 
 func (x *BackendPort) Reset() {
 	*x = BackendPort{}
-	mi := &file_log_eventpb_event_proto_msgTypes[48]
+	mi := &file_log_eventpb_event_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5552,7 +5819,7 @@ func (x *BackendPort) String() string {
 func (*BackendPort) ProtoMessage() {}
 
 func (x *BackendPort) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[48]
+	mi := &file_log_eventpb_event_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5565,7 +5832,7 @@ func (x *BackendPort) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackendPort.ProtoReflect.Descriptor instead.
 func (*BackendPort) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{48}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *BackendPort) GetName() string {
@@ -5607,7 +5874,7 @@ type Backend struct {
 
 func (x *Backend) Reset() {
 	*x = Backend{}
-	mi := &file_log_eventpb_event_proto_msgTypes[49]
+	mi := &file_log_eventpb_event_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5619,7 +5886,7 @@ func (x *Backend) String() string {
 func (*Backend) ProtoMessage() {}
 
 func (x *Backend) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[49]
+	mi := &file_log_eventpb_event_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5632,7 +5899,7 @@ func (x *Backend) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Backend.ProtoReflect.Descriptor instead.
 func (*Backend) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{49}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *Backend) GetAddress() []byte {
@@ -5715,7 +5982,7 @@ type BackendsDeleted struct {
 
 func (x *BackendsDeleted) Reset() {
 	*x = BackendsDeleted{}
-	mi := &file_log_eventpb_event_proto_msgTypes[50]
+	mi := &file_log_eventpb_event_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5727,7 +5994,7 @@ func (x *BackendsDeleted) String() string {
 func (*BackendsDeleted) ProtoMessage() {}
 
 func (x *BackendsDeleted) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[50]
+	mi := &file_log_eventpb_event_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5740,7 +6007,7 @@ func (x *BackendsDeleted) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackendsDeleted.ProtoReflect.Descriptor instead.
 func (*BackendsDeleted) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{50}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *BackendsDeleted) GetRef() *BackendsRef {
@@ -5767,7 +6034,7 @@ type BackendsChecked struct {
 
 func (x *BackendsChecked) Reset() {
 	*x = BackendsChecked{}
-	mi := &file_log_eventpb_event_proto_msgTypes[51]
+	mi := &file_log_eventpb_event_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5779,7 +6046,7 @@ func (x *BackendsChecked) String() string {
 func (*BackendsChecked) ProtoMessage() {}
 
 func (x *BackendsChecked) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[51]
+	mi := &file_log_eventpb_event_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5792,7 +6059,7 @@ func (x *BackendsChecked) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackendsChecked.ProtoReflect.Descriptor instead.
 func (*BackendsChecked) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{51}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *BackendsChecked) GetNode() string {
@@ -5845,7 +6112,7 @@ type DnsChanged struct {
 
 func (x *DnsChanged) Reset() {
 	*x = DnsChanged{}
-	mi := &file_log_eventpb_event_proto_msgTypes[52]
+	mi := &file_log_eventpb_event_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5857,7 +6124,7 @@ func (x *DnsChanged) String() string {
 func (*DnsChanged) ProtoMessage() {}
 
 func (x *DnsChanged) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[52]
+	mi := &file_log_eventpb_event_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5870,7 +6137,7 @@ func (x *DnsChanged) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DnsChanged.ProtoReflect.Descriptor instead.
 func (*DnsChanged) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{52}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *DnsChanged) GetNode() string {
@@ -5899,7 +6166,7 @@ type DnsNames struct {
 
 func (x *DnsNames) Reset() {
 	*x = DnsNames{}
-	mi := &file_log_eventpb_event_proto_msgTypes[53]
+	mi := &file_log_eventpb_event_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5911,7 +6178,7 @@ func (x *DnsNames) String() string {
 func (*DnsNames) ProtoMessage() {}
 
 func (x *DnsNames) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[53]
+	mi := &file_log_eventpb_event_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5924,7 +6191,7 @@ func (x *DnsNames) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DnsNames.ProtoReflect.Descriptor instead.
 func (*DnsNames) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{53}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *DnsNames) GetRef() *EndpointRef {
@@ -5963,7 +6230,7 @@ type DnsName struct {
 
 func (x *DnsName) Reset() {
 	*x = DnsName{}
-	mi := &file_log_eventpb_event_proto_msgTypes[54]
+	mi := &file_log_eventpb_event_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5975,7 +6242,7 @@ func (x *DnsName) String() string {
 func (*DnsName) ProtoMessage() {}
 
 func (x *DnsName) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[54]
+	mi := &file_log_eventpb_event_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5988,7 +6255,7 @@ func (x *DnsName) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DnsName.ProtoReflect.Descriptor instead.
 func (*DnsName) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{54}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *DnsName) GetName() string {
@@ -6038,7 +6305,7 @@ type DnsObserved struct {
 
 func (x *DnsObserved) Reset() {
 	*x = DnsObserved{}
-	mi := &file_log_eventpb_event_proto_msgTypes[55]
+	mi := &file_log_eventpb_event_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6050,7 +6317,7 @@ func (x *DnsObserved) String() string {
 func (*DnsObserved) ProtoMessage() {}
 
 func (x *DnsObserved) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[55]
+	mi := &file_log_eventpb_event_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6063,7 +6330,7 @@ func (x *DnsObserved) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DnsObserved.ProtoReflect.Descriptor instead.
 func (*DnsObserved) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{55}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *DnsObserved) GetNode() string {
@@ -6118,7 +6385,7 @@ type DnsAddress struct {
 
 func (x *DnsAddress) Reset() {
 	*x = DnsAddress{}
-	mi := &file_log_eventpb_event_proto_msgTypes[56]
+	mi := &file_log_eventpb_event_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6130,7 +6397,7 @@ func (x *DnsAddress) String() string {
 func (*DnsAddress) ProtoMessage() {}
 
 func (x *DnsAddress) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[56]
+	mi := &file_log_eventpb_event_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6143,7 +6410,7 @@ func (x *DnsAddress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DnsAddress.ProtoReflect.Descriptor instead.
 func (*DnsAddress) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{56}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *DnsAddress) GetAddress() []byte {
@@ -6174,7 +6441,7 @@ type DnsCollected struct {
 
 func (x *DnsCollected) Reset() {
 	*x = DnsCollected{}
-	mi := &file_log_eventpb_event_proto_msgTypes[57]
+	mi := &file_log_eventpb_event_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6186,7 +6453,7 @@ func (x *DnsCollected) String() string {
 func (*DnsCollected) ProtoMessage() {}
 
 func (x *DnsCollected) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[57]
+	mi := &file_log_eventpb_event_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6199,7 +6466,7 @@ func (x *DnsCollected) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DnsCollected.ProtoReflect.Descriptor instead.
 func (*DnsCollected) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{57}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *DnsCollected) GetNode() string {
@@ -6259,7 +6526,7 @@ type ClusterConnected struct {
 
 func (x *ClusterConnected) Reset() {
 	*x = ClusterConnected{}
-	mi := &file_log_eventpb_event_proto_msgTypes[58]
+	mi := &file_log_eventpb_event_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6271,7 +6538,7 @@ func (x *ClusterConnected) String() string {
 func (*ClusterConnected) ProtoMessage() {}
 
 func (x *ClusterConnected) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[58]
+	mi := &file_log_eventpb_event_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6284,7 +6551,7 @@ func (x *ClusterConnected) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClusterConnected.ProtoReflect.Descriptor instead.
 func (*ClusterConnected) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{58}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *ClusterConnected) GetName() string {
@@ -6346,7 +6613,7 @@ type ClusterDisconnected struct {
 
 func (x *ClusterDisconnected) Reset() {
 	*x = ClusterDisconnected{}
-	mi := &file_log_eventpb_event_proto_msgTypes[59]
+	mi := &file_log_eventpb_event_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6358,7 +6625,7 @@ func (x *ClusterDisconnected) String() string {
 func (*ClusterDisconnected) ProtoMessage() {}
 
 func (x *ClusterDisconnected) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[59]
+	mi := &file_log_eventpb_event_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6371,7 +6638,7 @@ func (x *ClusterDisconnected) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClusterDisconnected.ProtoReflect.Descriptor instead.
 func (*ClusterDisconnected) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{59}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *ClusterDisconnected) GetName() string {
@@ -6406,7 +6673,7 @@ type ClusterChanged struct {
 
 func (x *ClusterChanged) Reset() {
 	*x = ClusterChanged{}
-	mi := &file_log_eventpb_event_proto_msgTypes[60]
+	mi := &file_log_eventpb_event_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6418,7 +6685,7 @@ func (x *ClusterChanged) String() string {
 func (*ClusterChanged) ProtoMessage() {}
 
 func (x *ClusterChanged) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[60]
+	mi := &file_log_eventpb_event_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6431,7 +6698,7 @@ func (x *ClusterChanged) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClusterChanged.ProtoReflect.Descriptor instead.
 func (*ClusterChanged) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{60}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *ClusterChanged) GetName() string {
@@ -6532,7 +6799,7 @@ type ServiceExported struct {
 
 func (x *ServiceExported) Reset() {
 	*x = ServiceExported{}
-	mi := &file_log_eventpb_event_proto_msgTypes[61]
+	mi := &file_log_eventpb_event_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6544,7 +6811,7 @@ func (x *ServiceExported) String() string {
 func (*ServiceExported) ProtoMessage() {}
 
 func (x *ServiceExported) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[61]
+	mi := &file_log_eventpb_event_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6557,7 +6824,7 @@ func (x *ServiceExported) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceExported.ProtoReflect.Descriptor instead.
 func (*ServiceExported) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{61}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *ServiceExported) GetRef() *ServiceRef {
@@ -6584,7 +6851,7 @@ type ServiceUnexported struct {
 
 func (x *ServiceUnexported) Reset() {
 	*x = ServiceUnexported{}
-	mi := &file_log_eventpb_event_proto_msgTypes[62]
+	mi := &file_log_eventpb_event_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6596,7 +6863,7 @@ func (x *ServiceUnexported) String() string {
 func (*ServiceUnexported) ProtoMessage() {}
 
 func (x *ServiceUnexported) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[62]
+	mi := &file_log_eventpb_event_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6609,7 +6876,7 @@ func (x *ServiceUnexported) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceUnexported.ProtoReflect.Descriptor instead.
 func (*ServiceUnexported) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{62}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *ServiceUnexported) GetRef() *ServiceRef {
@@ -6631,7 +6898,7 @@ type ServiceExport struct {
 
 func (x *ServiceExport) Reset() {
 	*x = ServiceExport{}
-	mi := &file_log_eventpb_event_proto_msgTypes[63]
+	mi := &file_log_eventpb_event_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6643,7 +6910,7 @@ func (x *ServiceExport) String() string {
 func (*ServiceExport) ProtoMessage() {}
 
 func (x *ServiceExport) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[63]
+	mi := &file_log_eventpb_event_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6656,7 +6923,7 @@ func (x *ServiceExport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceExport.ProtoReflect.Descriptor instead.
 func (*ServiceExport) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{63}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *ServiceExport) GetService() *ServiceSet {
@@ -6685,7 +6952,7 @@ type ClusterChecked struct {
 
 func (x *ClusterChecked) Reset() {
 	*x = ClusterChecked{}
-	mi := &file_log_eventpb_event_proto_msgTypes[64]
+	mi := &file_log_eventpb_event_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6697,7 +6964,7 @@ func (x *ClusterChecked) String() string {
 func (*ClusterChecked) ProtoMessage() {}
 
 func (x *ClusterChecked) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[64]
+	mi := &file_log_eventpb_event_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6710,7 +6977,7 @@ func (x *ClusterChecked) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClusterChecked.ProtoReflect.Descriptor instead.
 func (*ClusterChecked) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{64}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *ClusterChecked) GetName() string {
@@ -6740,7 +7007,7 @@ type RemoteNode struct {
 
 func (x *RemoteNode) Reset() {
 	*x = RemoteNode{}
-	mi := &file_log_eventpb_event_proto_msgTypes[65]
+	mi := &file_log_eventpb_event_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6752,7 +7019,7 @@ func (x *RemoteNode) String() string {
 func (*RemoteNode) ProtoMessage() {}
 
 func (x *RemoteNode) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[65]
+	mi := &file_log_eventpb_event_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6765,7 +7032,7 @@ func (x *RemoteNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoteNode.ProtoReflect.Descriptor instead.
 func (*RemoteNode) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{65}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *RemoteNode) GetName() string {
@@ -6813,7 +7080,7 @@ type LabelSet struct {
 
 func (x *LabelSet) Reset() {
 	*x = LabelSet{}
-	mi := &file_log_eventpb_event_proto_msgTypes[66]
+	mi := &file_log_eventpb_event_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6825,7 +7092,7 @@ func (x *LabelSet) String() string {
 func (*LabelSet) ProtoMessage() {}
 
 func (x *LabelSet) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[66]
+	mi := &file_log_eventpb_event_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6838,7 +7105,7 @@ func (x *LabelSet) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LabelSet.ProtoReflect.Descriptor instead.
 func (*LabelSet) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{66}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *LabelSet) GetLabels() []string {
@@ -6862,7 +7129,7 @@ type RemoteEndpoint struct {
 
 func (x *RemoteEndpoint) Reset() {
 	*x = RemoteEndpoint{}
-	mi := &file_log_eventpb_event_proto_msgTypes[67]
+	mi := &file_log_eventpb_event_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6874,7 +7141,7 @@ func (x *RemoteEndpoint) String() string {
 func (*RemoteEndpoint) ProtoMessage() {}
 
 func (x *RemoteEndpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[67]
+	mi := &file_log_eventpb_event_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6887,7 +7154,7 @@ func (x *RemoteEndpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoteEndpoint.ProtoReflect.Descriptor instead.
 func (*RemoteEndpoint) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{67}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *RemoteEndpoint) GetRef() *EndpointRef {
@@ -6949,7 +7216,7 @@ type GroupChanged struct {
 
 func (x *GroupChanged) Reset() {
 	*x = GroupChanged{}
-	mi := &file_log_eventpb_event_proto_msgTypes[68]
+	mi := &file_log_eventpb_event_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6961,7 +7228,7 @@ func (x *GroupChanged) String() string {
 func (*GroupChanged) ProtoMessage() {}
 
 func (x *GroupChanged) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[68]
+	mi := &file_log_eventpb_event_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6974,7 +7241,7 @@ func (x *GroupChanged) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GroupChanged.ProtoReflect.Descriptor instead.
 func (*GroupChanged) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{68}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *GroupChanged) GetId() string {
@@ -7022,7 +7289,7 @@ type GroupMember struct {
 
 func (x *GroupMember) Reset() {
 	*x = GroupMember{}
-	mi := &file_log_eventpb_event_proto_msgTypes[69]
+	mi := &file_log_eventpb_event_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7034,7 +7301,7 @@ func (x *GroupMember) String() string {
 func (*GroupMember) ProtoMessage() {}
 
 func (x *GroupMember) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[69]
+	mi := &file_log_eventpb_event_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7047,7 +7314,7 @@ func (x *GroupMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GroupMember.ProtoReflect.Descriptor instead.
 func (*GroupMember) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{69}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *GroupMember) GetAddress() []byte {
@@ -7074,7 +7341,7 @@ type GroupForgotten struct {
 
 func (x *GroupForgotten) Reset() {
 	*x = GroupForgotten{}
-	mi := &file_log_eventpb_event_proto_msgTypes[70]
+	mi := &file_log_eventpb_event_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7086,7 +7353,7 @@ func (x *GroupForgotten) String() string {
 func (*GroupForgotten) ProtoMessage() {}
 
 func (x *GroupForgotten) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[70]
+	mi := &file_log_eventpb_event_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7099,7 +7366,7 @@ func (x *GroupForgotten) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GroupForgotten.ProtoReflect.Descriptor instead.
 func (*GroupForgotten) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{70}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *GroupForgotten) GetId() string {
@@ -7129,7 +7396,7 @@ type NodeEncrypted struct {
 
 func (x *NodeEncrypted) Reset() {
 	*x = NodeEncrypted{}
-	mi := &file_log_eventpb_event_proto_msgTypes[71]
+	mi := &file_log_eventpb_event_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7141,7 +7408,7 @@ func (x *NodeEncrypted) String() string {
 func (*NodeEncrypted) ProtoMessage() {}
 
 func (x *NodeEncrypted) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[71]
+	mi := &file_log_eventpb_event_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7154,7 +7421,7 @@ func (x *NodeEncrypted) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeEncrypted.ProtoReflect.Descriptor instead.
 func (*NodeEncrypted) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{71}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *NodeEncrypted) GetName() string {
@@ -7206,7 +7473,7 @@ type EncryptionScope struct {
 
 func (x *EncryptionScope) Reset() {
 	*x = EncryptionScope{}
-	mi := &file_log_eventpb_event_proto_msgTypes[72]
+	mi := &file_log_eventpb_event_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7218,7 +7485,7 @@ func (x *EncryptionScope) String() string {
 func (*EncryptionScope) ProtoMessage() {}
 
 func (x *EncryptionScope) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[72]
+	mi := &file_log_eventpb_event_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7231,7 +7498,7 @@ func (x *EncryptionScope) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EncryptionScope.ProtoReflect.Descriptor instead.
 func (*EncryptionScope) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{72}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *EncryptionScope) GetNodes() bool {
@@ -7272,7 +7539,7 @@ type ExemptPort struct {
 
 func (x *ExemptPort) Reset() {
 	*x = ExemptPort{}
-	mi := &file_log_eventpb_event_proto_msgTypes[73]
+	mi := &file_log_eventpb_event_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7284,7 +7551,7 @@ func (x *ExemptPort) String() string {
 func (*ExemptPort) ProtoMessage() {}
 
 func (x *ExemptPort) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[73]
+	mi := &file_log_eventpb_event_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7297,7 +7564,7 @@ func (x *ExemptPort) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExemptPort.ProtoReflect.Descriptor instead.
 func (*ExemptPort) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{73}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *ExemptPort) GetPort() uint32 {
@@ -7337,7 +7604,7 @@ type EncryptionKey struct {
 
 func (x *EncryptionKey) Reset() {
 	*x = EncryptionKey{}
-	mi := &file_log_eventpb_event_proto_msgTypes[74]
+	mi := &file_log_eventpb_event_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7349,7 +7616,7 @@ func (x *EncryptionKey) String() string {
 func (*EncryptionKey) ProtoMessage() {}
 
 func (x *EncryptionKey) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[74]
+	mi := &file_log_eventpb_event_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7362,7 +7629,7 @@ func (x *EncryptionKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EncryptionKey.ProtoReflect.Descriptor instead.
 func (*EncryptionKey) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{74}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *EncryptionKey) GetId() uint32 {
@@ -7433,7 +7700,7 @@ type ClusterReady struct {
 
 func (x *ClusterReady) Reset() {
 	*x = ClusterReady{}
-	mi := &file_log_eventpb_event_proto_msgTypes[75]
+	mi := &file_log_eventpb_event_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7445,7 +7712,7 @@ func (x *ClusterReady) String() string {
 func (*ClusterReady) ProtoMessage() {}
 
 func (x *ClusterReady) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[75]
+	mi := &file_log_eventpb_event_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7458,7 +7725,7 @@ func (x *ClusterReady) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClusterReady.ProtoReflect.Descriptor instead.
 func (*ClusterReady) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{75}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *ClusterReady) GetName() string {
@@ -7487,7 +7754,7 @@ type KeysRotated struct {
 
 func (x *KeysRotated) Reset() {
 	*x = KeysRotated{}
-	mi := &file_log_eventpb_event_proto_msgTypes[76]
+	mi := &file_log_eventpb_event_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7499,7 +7766,7 @@ func (x *KeysRotated) String() string {
 func (*KeysRotated) ProtoMessage() {}
 
 func (x *KeysRotated) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[76]
+	mi := &file_log_eventpb_event_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7512,7 +7779,7 @@ func (x *KeysRotated) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeysRotated.ProtoReflect.Descriptor instead.
 func (*KeysRotated) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{76}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *KeysRotated) GetNow() bool {
@@ -7538,7 +7805,7 @@ type Encryption struct {
 
 func (x *Encryption) Reset() {
 	*x = Encryption{}
-	mi := &file_log_eventpb_event_proto_msgTypes[77]
+	mi := &file_log_eventpb_event_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7550,7 +7817,7 @@ func (x *Encryption) String() string {
 func (*Encryption) ProtoMessage() {}
 
 func (x *Encryption) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[77]
+	mi := &file_log_eventpb_event_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7563,7 +7830,7 @@ func (x *Encryption) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Encryption.ProtoReflect.Descriptor instead.
 func (*Encryption) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{77}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *Encryption) GetKeys() []*EncryptionKey {
@@ -7630,7 +7897,7 @@ type ClusterConfigured struct {
 
 func (x *ClusterConfigured) Reset() {
 	*x = ClusterConfigured{}
-	mi := &file_log_eventpb_event_proto_msgTypes[78]
+	mi := &file_log_eventpb_event_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7642,7 +7909,7 @@ func (x *ClusterConfigured) String() string {
 func (*ClusterConfigured) ProtoMessage() {}
 
 func (x *ClusterConfigured) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[78]
+	mi := &file_log_eventpb_event_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7655,7 +7922,7 @@ func (x *ClusterConfigured) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClusterConfigured.ProtoReflect.Descriptor instead.
 func (*ClusterConfigured) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{78}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *ClusterConfigured) GetIpv4Pool() *Pool {
@@ -7701,7 +7968,7 @@ type PolicyConfigured struct {
 
 func (x *PolicyConfigured) Reset() {
 	*x = PolicyConfigured{}
-	mi := &file_log_eventpb_event_proto_msgTypes[79]
+	mi := &file_log_eventpb_event_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7713,7 +7980,7 @@ func (x *PolicyConfigured) String() string {
 func (*PolicyConfigured) ProtoMessage() {}
 
 func (x *PolicyConfigured) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[79]
+	mi := &file_log_eventpb_event_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7726,7 +7993,7 @@ func (x *PolicyConfigured) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PolicyConfigured.ProtoReflect.Descriptor instead.
 func (*PolicyConfigured) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{79}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *PolicyConfigured) GetCidrsMatchNodes() bool {
@@ -7764,7 +8031,7 @@ type UpgradeFinished struct {
 
 func (x *UpgradeFinished) Reset() {
 	*x = UpgradeFinished{}
-	mi := &file_log_eventpb_event_proto_msgTypes[80]
+	mi := &file_log_eventpb_event_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7776,7 +8043,7 @@ func (x *UpgradeFinished) String() string {
 func (*UpgradeFinished) ProtoMessage() {}
 
 func (x *UpgradeFinished) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[80]
+	mi := &file_log_eventpb_event_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7789,7 +8056,7 @@ func (x *UpgradeFinished) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpgradeFinished.ProtoReflect.Descriptor instead.
 func (*UpgradeFinished) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{80}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *UpgradeFinished) GetVersion() string {
@@ -7819,7 +8086,7 @@ type CorrectionsEnabled struct {
 
 func (x *CorrectionsEnabled) Reset() {
 	*x = CorrectionsEnabled{}
-	mi := &file_log_eventpb_event_proto_msgTypes[81]
+	mi := &file_log_eventpb_event_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7831,7 +8098,7 @@ func (x *CorrectionsEnabled) String() string {
 func (*CorrectionsEnabled) ProtoMessage() {}
 
 func (x *CorrectionsEnabled) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[81]
+	mi := &file_log_eventpb_event_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7844,7 +8111,7 @@ func (x *CorrectionsEnabled) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CorrectionsEnabled.ProtoReflect.Descriptor instead.
 func (*CorrectionsEnabled) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{81}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *CorrectionsEnabled) GetCorrections() *Corrections {
@@ -7899,14 +8166,16 @@ type Corrections struct {
 	// Policies for nodes also hold for a node's own containers, its open connections, and strangers at the cluster's ports.
 	StrictHostFirewall bool `protobuf:"varint,16,opt,name=strict_host_firewall,json=strictHostFirewall,proto3" json:"strict_host_firewall,omitempty"`
 	// A CIDR group cannot be deleted while a deny rule needs it.
-	DeniedGroups  bool `protobuf:"varint,17,opt,name=denied_groups,json=deniedGroups,proto3" json:"denied_groups,omitempty"`
+	DeniedGroups bool `protobuf:"varint,17,opt,name=denied_groups,json=deniedGroups,proto3" json:"denied_groups,omitempty"`
+	// The leader notes which nodes enforce an older revision.
+	LaggingNodes  bool `protobuf:"varint,18,opt,name=lagging_nodes,json=laggingNodes,proto3" json:"lagging_nodes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Corrections) Reset() {
 	*x = Corrections{}
-	mi := &file_log_eventpb_event_proto_msgTypes[82]
+	mi := &file_log_eventpb_event_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7918,7 +8187,7 @@ func (x *Corrections) String() string {
 func (*Corrections) ProtoMessage() {}
 
 func (x *Corrections) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[82]
+	mi := &file_log_eventpb_event_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7931,7 +8200,7 @@ func (x *Corrections) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Corrections.ProtoReflect.Descriptor instead.
 func (*Corrections) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{82}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *Corrections) GetSelectedBackends() bool {
@@ -8053,6 +8322,13 @@ func (x *Corrections) GetDeniedGroups() bool {
 	return false
 }
 
+func (x *Corrections) GetLaggingNodes() bool {
+	if x != nil {
+		return x.LaggingNodes
+	}
+	return false
+}
+
 // Listed has what the metadata of an object in a list says about its last write.
 type Listed struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -8064,7 +8340,7 @@ type Listed struct {
 
 func (x *Listed) Reset() {
 	*x = Listed{}
-	mi := &file_log_eventpb_event_proto_msgTypes[83]
+	mi := &file_log_eventpb_event_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8076,7 +8352,7 @@ func (x *Listed) String() string {
 func (*Listed) ProtoMessage() {}
 
 func (x *Listed) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[83]
+	mi := &file_log_eventpb_event_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8089,7 +8365,7 @@ func (x *Listed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Listed.ProtoReflect.Descriptor instead.
 func (*Listed) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{83}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *Listed) GetWrittenUnixNs() int64 {
@@ -8119,7 +8395,7 @@ type ObjectEdit struct {
 
 func (x *ObjectEdit) Reset() {
 	*x = ObjectEdit{}
-	mi := &file_log_eventpb_event_proto_msgTypes[84]
+	mi := &file_log_eventpb_event_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8131,7 +8407,7 @@ func (x *ObjectEdit) String() string {
 func (*ObjectEdit) ProtoMessage() {}
 
 func (x *ObjectEdit) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[84]
+	mi := &file_log_eventpb_event_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8144,7 +8420,7 @@ func (x *ObjectEdit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ObjectEdit.ProtoReflect.Descriptor instead.
 func (*ObjectEdit) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{84}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *ObjectEdit) GetApiVersion() string {
@@ -8187,7 +8463,7 @@ type ObjectWrite struct {
 
 func (x *ObjectWrite) Reset() {
 	*x = ObjectWrite{}
-	mi := &file_log_eventpb_event_proto_msgTypes[85]
+	mi := &file_log_eventpb_event_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8199,7 +8475,7 @@ func (x *ObjectWrite) String() string {
 func (*ObjectWrite) ProtoMessage() {}
 
 func (x *ObjectWrite) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[85]
+	mi := &file_log_eventpb_event_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8212,7 +8488,7 @@ func (x *ObjectWrite) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ObjectWrite.ProtoReflect.Descriptor instead.
 func (*ObjectWrite) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{85}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *ObjectWrite) GetBefore() string {
@@ -8247,7 +8523,7 @@ type Pool struct {
 
 func (x *Pool) Reset() {
 	*x = Pool{}
-	mi := &file_log_eventpb_event_proto_msgTypes[86]
+	mi := &file_log_eventpb_event_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8259,7 +8535,7 @@ func (x *Pool) String() string {
 func (*Pool) ProtoMessage() {}
 
 func (x *Pool) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[86]
+	mi := &file_log_eventpb_event_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8272,7 +8548,7 @@ func (x *Pool) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Pool.ProtoReflect.Descriptor instead.
 func (*Pool) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{86}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *Pool) GetCidr() string {
@@ -8302,7 +8578,7 @@ type NodeRangeAdded struct {
 
 func (x *NodeRangeAdded) Reset() {
 	*x = NodeRangeAdded{}
-	mi := &file_log_eventpb_event_proto_msgTypes[87]
+	mi := &file_log_eventpb_event_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8314,7 +8590,7 @@ func (x *NodeRangeAdded) String() string {
 func (*NodeRangeAdded) ProtoMessage() {}
 
 func (x *NodeRangeAdded) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[87]
+	mi := &file_log_eventpb_event_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8327,7 +8603,7 @@ func (x *NodeRangeAdded) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeRangeAdded.ProtoReflect.Descriptor instead.
 func (*NodeRangeAdded) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{87}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *NodeRangeAdded) GetName() string {
@@ -8372,7 +8648,7 @@ type SnapshotStaged struct {
 
 func (x *SnapshotStaged) Reset() {
 	*x = SnapshotStaged{}
-	mi := &file_log_eventpb_event_proto_msgTypes[88]
+	mi := &file_log_eventpb_event_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8384,7 +8660,7 @@ func (x *SnapshotStaged) String() string {
 func (*SnapshotStaged) ProtoMessage() {}
 
 func (x *SnapshotStaged) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[88]
+	mi := &file_log_eventpb_event_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8397,7 +8673,7 @@ func (x *SnapshotStaged) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotStaged.ProtoReflect.Descriptor instead.
 func (*SnapshotStaged) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{88}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *SnapshotStaged) GetRestore() string {
@@ -8470,7 +8746,7 @@ type ObjectsRestored struct {
 
 func (x *ObjectsRestored) Reset() {
 	*x = ObjectsRestored{}
-	mi := &file_log_eventpb_event_proto_msgTypes[89]
+	mi := &file_log_eventpb_event_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8482,7 +8758,7 @@ func (x *ObjectsRestored) String() string {
 func (*ObjectsRestored) ProtoMessage() {}
 
 func (x *ObjectsRestored) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[89]
+	mi := &file_log_eventpb_event_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8495,7 +8771,7 @@ func (x *ObjectsRestored) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ObjectsRestored.ProtoReflect.Descriptor instead.
 func (*ObjectsRestored) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{89}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *ObjectsRestored) GetRestore() string {
@@ -8568,7 +8844,7 @@ type Applied struct {
 
 func (x *Applied) Reset() {
 	*x = Applied{}
-	mi := &file_log_eventpb_event_proto_msgTypes[90]
+	mi := &file_log_eventpb_event_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8580,7 +8856,7 @@ func (x *Applied) String() string {
 func (*Applied) ProtoMessage() {}
 
 func (x *Applied) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[90]
+	mi := &file_log_eventpb_event_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8593,7 +8869,7 @@ func (x *Applied) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Applied.ProtoReflect.Descriptor instead.
 func (*Applied) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{90}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *Applied) GetSet() string {
@@ -8642,6 +8918,7 @@ type Object struct {
 	//	*Object_Settings
 	//	*Object_NodeLabels
 	//	*Object_Cluster
+	//	*Object_Assertion
 	Value isObject_Value `protobuf_oneof:"value"`
 	// The digest of the value that it replaces; empty if there is none. The event is rejected
 	// if the object has another value by then.
@@ -8659,7 +8936,7 @@ type Object struct {
 
 func (x *Object) Reset() {
 	*x = Object{}
-	mi := &file_log_eventpb_event_proto_msgTypes[91]
+	mi := &file_log_eventpb_event_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8671,7 +8948,7 @@ func (x *Object) String() string {
 func (*Object) ProtoMessage() {}
 
 func (x *Object) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[91]
+	mi := &file_log_eventpb_event_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8684,7 +8961,7 @@ func (x *Object) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Object.ProtoReflect.Descriptor instead.
 func (*Object) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{91}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *Object) GetKind() string {
@@ -8789,6 +9066,15 @@ func (x *Object) GetCluster() *ClusterConnected {
 	return nil
 }
 
+func (x *Object) GetAssertion() *AssertionSet {
+	if x != nil {
+		if x, ok := x.Value.(*Object_Assertion); ok {
+			return x.Assertion
+		}
+	}
+	return nil
+}
+
 func (x *Object) GetReplaces() []byte {
 	if x != nil {
 		return x.Replaces
@@ -8857,6 +9143,10 @@ type Object_Cluster struct {
 	Cluster *ClusterConnected `protobuf:"bytes,11,opt,name=cluster,proto3,oneof"` // only name, authority and namespaces
 }
 
+type Object_Assertion struct {
+	Assertion *AssertionSet `protobuf:"bytes,12,opt,name=assertion,proto3,oneof"`
+}
+
 func (*Object_Namespace) isObject_Value() {}
 
 func (*Object_Policy) isObject_Value() {}
@@ -8875,6 +9165,8 @@ func (*Object_NodeLabels) isObject_Value() {}
 
 func (*Object_Cluster) isObject_Value() {}
 
+func (*Object_Assertion) isObject_Value() {}
+
 // ServiceObject is a service with the addresses and node ports that it has got.
 type ServiceObject struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -8886,7 +9178,7 @@ type ServiceObject struct {
 
 func (x *ServiceObject) Reset() {
 	*x = ServiceObject{}
-	mi := &file_log_eventpb_event_proto_msgTypes[92]
+	mi := &file_log_eventpb_event_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8898,7 +9190,7 @@ func (x *ServiceObject) String() string {
 func (*ServiceObject) ProtoMessage() {}
 
 func (x *ServiceObject) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[92]
+	mi := &file_log_eventpb_event_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8911,7 +9203,7 @@ func (x *ServiceObject) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceObject.ProtoReflect.Descriptor instead.
 func (*ServiceObject) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{92}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *ServiceObject) GetSet() *ServiceSet {
@@ -8945,7 +9237,7 @@ type SnapshotRestored struct {
 
 func (x *SnapshotRestored) Reset() {
 	*x = SnapshotRestored{}
-	mi := &file_log_eventpb_event_proto_msgTypes[93]
+	mi := &file_log_eventpb_event_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8957,7 +9249,7 @@ func (x *SnapshotRestored) String() string {
 func (*SnapshotRestored) ProtoMessage() {}
 
 func (x *SnapshotRestored) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[93]
+	mi := &file_log_eventpb_event_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8970,7 +9262,7 @@ func (x *SnapshotRestored) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotRestored.ProtoReflect.Descriptor instead.
 func (*SnapshotRestored) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{93}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *SnapshotRestored) GetRestore() string {
@@ -9014,7 +9306,7 @@ type SnapshotSource struct {
 
 func (x *SnapshotSource) Reset() {
 	*x = SnapshotSource{}
-	mi := &file_log_eventpb_event_proto_msgTypes[94]
+	mi := &file_log_eventpb_event_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9026,7 +9318,7 @@ func (x *SnapshotSource) String() string {
 func (*SnapshotSource) ProtoMessage() {}
 
 func (x *SnapshotSource) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[94]
+	mi := &file_log_eventpb_event_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9039,7 +9331,7 @@ func (x *SnapshotSource) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotSource.ProtoReflect.Descriptor instead.
 func (*SnapshotSource) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{94}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *SnapshotSource) GetRevision() uint64 {
@@ -9081,7 +9373,7 @@ type SnapshotAbandoned struct {
 
 func (x *SnapshotAbandoned) Reset() {
 	*x = SnapshotAbandoned{}
-	mi := &file_log_eventpb_event_proto_msgTypes[95]
+	mi := &file_log_eventpb_event_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9093,7 +9385,7 @@ func (x *SnapshotAbandoned) String() string {
 func (*SnapshotAbandoned) ProtoMessage() {}
 
 func (x *SnapshotAbandoned) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[95]
+	mi := &file_log_eventpb_event_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9106,7 +9398,7 @@ func (x *SnapshotAbandoned) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotAbandoned.ProtoReflect.Descriptor instead.
 func (*SnapshotAbandoned) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{95}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *SnapshotAbandoned) GetRestore() string {
@@ -9140,7 +9432,7 @@ type BackupRestored struct {
 
 func (x *BackupRestored) Reset() {
 	*x = BackupRestored{}
-	mi := &file_log_eventpb_event_proto_msgTypes[96]
+	mi := &file_log_eventpb_event_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9152,7 +9444,7 @@ func (x *BackupRestored) String() string {
 func (*BackupRestored) ProtoMessage() {}
 
 func (x *BackupRestored) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[96]
+	mi := &file_log_eventpb_event_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9165,7 +9457,7 @@ func (x *BackupRestored) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupRestored.ProtoReflect.Descriptor instead.
 func (*BackupRestored) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{96}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *BackupRestored) GetNode() string {
@@ -9220,7 +9512,7 @@ type ClusterRecovered struct {
 
 func (x *ClusterRecovered) Reset() {
 	*x = ClusterRecovered{}
-	mi := &file_log_eventpb_event_proto_msgTypes[97]
+	mi := &file_log_eventpb_event_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9232,7 +9524,7 @@ func (x *ClusterRecovered) String() string {
 func (*ClusterRecovered) ProtoMessage() {}
 
 func (x *ClusterRecovered) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[97]
+	mi := &file_log_eventpb_event_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9245,7 +9537,7 @@ func (x *ClusterRecovered) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClusterRecovered.ProtoReflect.Descriptor instead.
 func (*ClusterRecovered) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{97}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *ClusterRecovered) GetEpoch() uint64 {
@@ -9316,7 +9608,7 @@ type Head struct {
 
 func (x *Head) Reset() {
 	*x = Head{}
-	mi := &file_log_eventpb_event_proto_msgTypes[98]
+	mi := &file_log_eventpb_event_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9328,7 +9620,7 @@ func (x *Head) String() string {
 func (*Head) ProtoMessage() {}
 
 func (x *Head) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[98]
+	mi := &file_log_eventpb_event_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9341,7 +9633,7 @@ func (x *Head) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Head.ProtoReflect.Descriptor instead.
 func (*Head) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{98}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *Head) GetCluster() string {
@@ -9425,7 +9717,7 @@ type SignedHead struct {
 
 func (x *SignedHead) Reset() {
 	*x = SignedHead{}
-	mi := &file_log_eventpb_event_proto_msgTypes[99]
+	mi := &file_log_eventpb_event_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9437,7 +9729,7 @@ func (x *SignedHead) String() string {
 func (*SignedHead) ProtoMessage() {}
 
 func (x *SignedHead) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[99]
+	mi := &file_log_eventpb_event_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9450,7 +9742,7 @@ func (x *SignedHead) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SignedHead.ProtoReflect.Descriptor instead.
 func (*SignedHead) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{99}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *SignedHead) GetHead() []byte {
@@ -9480,7 +9772,7 @@ type SessionOpened struct {
 
 func (x *SessionOpened) Reset() {
 	*x = SessionOpened{}
-	mi := &file_log_eventpb_event_proto_msgTypes[100]
+	mi := &file_log_eventpb_event_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9492,7 +9784,7 @@ func (x *SessionOpened) String() string {
 func (*SessionOpened) ProtoMessage() {}
 
 func (x *SessionOpened) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[100]
+	mi := &file_log_eventpb_event_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9505,7 +9797,7 @@ func (x *SessionOpened) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SessionOpened.ProtoReflect.Descriptor instead.
 func (*SessionOpened) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{100}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *SessionOpened) GetClient() string {
@@ -9538,7 +9830,7 @@ type CredentialIssued struct {
 
 func (x *CredentialIssued) Reset() {
 	*x = CredentialIssued{}
-	mi := &file_log_eventpb_event_proto_msgTypes[101]
+	mi := &file_log_eventpb_event_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9550,7 +9842,7 @@ func (x *CredentialIssued) String() string {
 func (*CredentialIssued) ProtoMessage() {}
 
 func (x *CredentialIssued) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[101]
+	mi := &file_log_eventpb_event_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9563,7 +9855,7 @@ func (x *CredentialIssued) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CredentialIssued.ProtoReflect.Descriptor instead.
 func (*CredentialIssued) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{101}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *CredentialIssued) GetId() string {
@@ -9639,7 +9931,7 @@ type CredentialRevoked struct {
 
 func (x *CredentialRevoked) Reset() {
 	*x = CredentialRevoked{}
-	mi := &file_log_eventpb_event_proto_msgTypes[102]
+	mi := &file_log_eventpb_event_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9651,7 +9943,7 @@ func (x *CredentialRevoked) String() string {
 func (*CredentialRevoked) ProtoMessage() {}
 
 func (x *CredentialRevoked) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[102]
+	mi := &file_log_eventpb_event_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9664,7 +9956,7 @@ func (x *CredentialRevoked) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CredentialRevoked.ProtoReflect.Descriptor instead.
 func (*CredentialRevoked) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{102}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *CredentialRevoked) GetId() string {
@@ -9686,7 +9978,7 @@ type CaRotated struct {
 
 func (x *CaRotated) Reset() {
 	*x = CaRotated{}
-	mi := &file_log_eventpb_event_proto_msgTypes[103]
+	mi := &file_log_eventpb_event_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9698,7 +9990,7 @@ func (x *CaRotated) String() string {
 func (*CaRotated) ProtoMessage() {}
 
 func (x *CaRotated) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[103]
+	mi := &file_log_eventpb_event_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9711,7 +10003,7 @@ func (x *CaRotated) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CaRotated.ProtoReflect.Descriptor instead.
 func (*CaRotated) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{103}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *CaRotated) GetOldCertificate() []byte {
@@ -9739,7 +10031,7 @@ type CaRetired struct {
 
 func (x *CaRetired) Reset() {
 	*x = CaRetired{}
-	mi := &file_log_eventpb_event_proto_msgTypes[104]
+	mi := &file_log_eventpb_event_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9751,7 +10043,7 @@ func (x *CaRetired) String() string {
 func (*CaRetired) ProtoMessage() {}
 
 func (x *CaRetired) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[104]
+	mi := &file_log_eventpb_event_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9764,7 +10056,7 @@ func (x *CaRetired) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CaRetired.ProtoReflect.Descriptor instead.
 func (*CaRetired) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{104}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *CaRetired) GetRotation() uint64 {
@@ -9793,7 +10085,7 @@ type TimeSetBack struct {
 
 func (x *TimeSetBack) Reset() {
 	*x = TimeSetBack{}
-	mi := &file_log_eventpb_event_proto_msgTypes[105]
+	mi := &file_log_eventpb_event_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9805,7 +10097,7 @@ func (x *TimeSetBack) String() string {
 func (*TimeSetBack) ProtoMessage() {}
 
 func (x *TimeSetBack) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[105]
+	mi := &file_log_eventpb_event_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9818,7 +10110,7 @@ func (x *TimeSetBack) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TimeSetBack.ProtoReflect.Descriptor instead.
 func (*TimeSetBack) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{105}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *TimeSetBack) GetFirst() uint64 {
@@ -9849,7 +10141,7 @@ type Note struct {
 
 func (x *Note) Reset() {
 	*x = Note{}
-	mi := &file_log_eventpb_event_proto_msgTypes[106]
+	mi := &file_log_eventpb_event_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9861,7 +10153,7 @@ func (x *Note) String() string {
 func (*Note) ProtoMessage() {}
 
 func (x *Note) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[106]
+	mi := &file_log_eventpb_event_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9874,7 +10166,7 @@ func (x *Note) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Note.ProtoReflect.Descriptor instead.
 func (*Note) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{106}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *Note) GetStream() string {
@@ -9915,7 +10207,7 @@ type SnapshotHeader struct {
 
 func (x *SnapshotHeader) Reset() {
 	*x = SnapshotHeader{}
-	mi := &file_log_eventpb_event_proto_msgTypes[107]
+	mi := &file_log_eventpb_event_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9927,7 +10219,7 @@ func (x *SnapshotHeader) String() string {
 func (*SnapshotHeader) ProtoMessage() {}
 
 func (x *SnapshotHeader) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[107]
+	mi := &file_log_eventpb_event_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9940,7 +10232,7 @@ func (x *SnapshotHeader) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotHeader.ProtoReflect.Descriptor instead.
 func (*SnapshotHeader) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{107}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *SnapshotHeader) GetFormat() uint32 {
@@ -10051,7 +10343,7 @@ type SnapshotUpgrade struct {
 
 func (x *SnapshotUpgrade) Reset() {
 	*x = SnapshotUpgrade{}
-	mi := &file_log_eventpb_event_proto_msgTypes[108]
+	mi := &file_log_eventpb_event_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10063,7 +10355,7 @@ func (x *SnapshotUpgrade) String() string {
 func (*SnapshotUpgrade) ProtoMessage() {}
 
 func (x *SnapshotUpgrade) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[108]
+	mi := &file_log_eventpb_event_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10076,7 +10368,7 @@ func (x *SnapshotUpgrade) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotUpgrade.ProtoReflect.Descriptor instead.
 func (*SnapshotUpgrade) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{108}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *SnapshotUpgrade) GetFinished() *UpgradeFinished {
@@ -10104,7 +10396,7 @@ type SnapshotForgotten struct {
 
 func (x *SnapshotForgotten) Reset() {
 	*x = SnapshotForgotten{}
-	mi := &file_log_eventpb_event_proto_msgTypes[109]
+	mi := &file_log_eventpb_event_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10116,7 +10408,7 @@ func (x *SnapshotForgotten) String() string {
 func (*SnapshotForgotten) ProtoMessage() {}
 
 func (x *SnapshotForgotten) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[109]
+	mi := &file_log_eventpb_event_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10129,7 +10421,7 @@ func (x *SnapshotForgotten) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotForgotten.ProtoReflect.Descriptor instead.
 func (*SnapshotForgotten) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{109}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *SnapshotForgotten) GetRevision() uint64 {
@@ -10158,7 +10450,7 @@ type SnapshotRotation struct {
 
 func (x *SnapshotRotation) Reset() {
 	*x = SnapshotRotation{}
-	mi := &file_log_eventpb_event_proto_msgTypes[110]
+	mi := &file_log_eventpb_event_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10170,7 +10462,7 @@ func (x *SnapshotRotation) String() string {
 func (*SnapshotRotation) ProtoMessage() {}
 
 func (x *SnapshotRotation) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[110]
+	mi := &file_log_eventpb_event_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10183,7 +10475,7 @@ func (x *SnapshotRotation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotRotation.ProtoReflect.Descriptor instead.
 func (*SnapshotRotation) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{110}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *SnapshotRotation) GetRotated() *CaRotated {
@@ -10218,7 +10510,7 @@ type SnapshotRecovery struct {
 
 func (x *SnapshotRecovery) Reset() {
 	*x = SnapshotRecovery{}
-	mi := &file_log_eventpb_event_proto_msgTypes[111]
+	mi := &file_log_eventpb_event_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10230,7 +10522,7 @@ func (x *SnapshotRecovery) String() string {
 func (*SnapshotRecovery) ProtoMessage() {}
 
 func (x *SnapshotRecovery) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[111]
+	mi := &file_log_eventpb_event_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10243,7 +10535,7 @@ func (x *SnapshotRecovery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotRecovery.ProtoReflect.Descriptor instead.
 func (*SnapshotRecovery) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{111}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *SnapshotRecovery) GetEpoch() uint64 {
@@ -10274,7 +10566,7 @@ type SnapshotSetBack struct {
 
 func (x *SnapshotSetBack) Reset() {
 	*x = SnapshotSetBack{}
-	mi := &file_log_eventpb_event_proto_msgTypes[112]
+	mi := &file_log_eventpb_event_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10286,7 +10578,7 @@ func (x *SnapshotSetBack) String() string {
 func (*SnapshotSetBack) ProtoMessage() {}
 
 func (x *SnapshotSetBack) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[112]
+	mi := &file_log_eventpb_event_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10299,7 +10591,7 @@ func (x *SnapshotSetBack) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotSetBack.ProtoReflect.Descriptor instead.
 func (*SnapshotSetBack) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{112}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *SnapshotSetBack) GetRevision() uint64 {
@@ -10340,7 +10632,7 @@ type SnapshotCorrection struct {
 
 func (x *SnapshotCorrection) Reset() {
 	*x = SnapshotCorrection{}
-	mi := &file_log_eventpb_event_proto_msgTypes[113]
+	mi := &file_log_eventpb_event_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10352,7 +10644,7 @@ func (x *SnapshotCorrection) String() string {
 func (*SnapshotCorrection) ProtoMessage() {}
 
 func (x *SnapshotCorrection) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[113]
+	mi := &file_log_eventpb_event_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10365,7 +10657,7 @@ func (x *SnapshotCorrection) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotCorrection.ProtoReflect.Descriptor instead.
 func (*SnapshotCorrection) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{113}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *SnapshotCorrection) GetNumber() uint32 {
@@ -10412,6 +10704,7 @@ type SnapshotRecord struct {
 	//	*SnapshotRecord_Condition
 	//	*SnapshotRecord_Member
 	//	*SnapshotRecord_PolicySettings
+	//	*SnapshotRecord_Assertion
 	Record        isSnapshotRecord_Record `protobuf_oneof:"record"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -10419,7 +10712,7 @@ type SnapshotRecord struct {
 
 func (x *SnapshotRecord) Reset() {
 	*x = SnapshotRecord{}
-	mi := &file_log_eventpb_event_proto_msgTypes[114]
+	mi := &file_log_eventpb_event_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10431,7 +10724,7 @@ func (x *SnapshotRecord) String() string {
 func (*SnapshotRecord) ProtoMessage() {}
 
 func (x *SnapshotRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[114]
+	mi := &file_log_eventpb_event_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10444,7 +10737,7 @@ func (x *SnapshotRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotRecord.ProtoReflect.Descriptor instead.
 func (*SnapshotRecord) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{114}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *SnapshotRecord) GetRecord() isSnapshotRecord_Record {
@@ -10688,6 +10981,15 @@ func (x *SnapshotRecord) GetPolicySettings() *SnapshotPolicySettings {
 	return nil
 }
 
+func (x *SnapshotRecord) GetAssertion() *SnapshotAssertion {
+	if x != nil {
+		if x, ok := x.Record.(*SnapshotRecord_Assertion); ok {
+			return x.Assertion
+		}
+	}
+	return nil
+}
+
 type isSnapshotRecord_Record interface {
 	isSnapshotRecord_Record()
 }
@@ -10796,6 +11098,10 @@ type SnapshotRecord_PolicySettings struct {
 	PolicySettings *SnapshotPolicySettings `protobuf:"bytes,59,opt,name=policy_settings,json=policySettings,proto3,oneof"`
 }
 
+type SnapshotRecord_Assertion struct {
+	Assertion *SnapshotAssertion `protobuf:"bytes,60,opt,name=assertion,proto3,oneof"`
+}
+
 func (*SnapshotRecord_Namespace) isSnapshotRecord_Record() {}
 
 func (*SnapshotRecord_Node) isSnapshotRecord_Record() {}
@@ -10848,6 +11154,60 @@ func (*SnapshotRecord_Member) isSnapshotRecord_Record() {}
 
 func (*SnapshotRecord_PolicySettings) isSnapshotRecord_Record() {}
 
+func (*SnapshotRecord_Assertion) isSnapshotRecord_Record() {}
+
+type SnapshotAssertion struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Set           *AssertionSet          `protobuf:"bytes,1,opt,name=set,proto3" json:"set,omitempty"`
+	Revision      uint64                 `protobuf:"varint,2,opt,name=revision,proto3" json:"revision,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SnapshotAssertion) Reset() {
+	*x = SnapshotAssertion{}
+	mi := &file_log_eventpb_event_proto_msgTypes[118]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SnapshotAssertion) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SnapshotAssertion) ProtoMessage() {}
+
+func (x *SnapshotAssertion) ProtoReflect() protoreflect.Message {
+	mi := &file_log_eventpb_event_proto_msgTypes[118]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SnapshotAssertion.ProtoReflect.Descriptor instead.
+func (*SnapshotAssertion) Descriptor() ([]byte, []int) {
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{118}
+}
+
+func (x *SnapshotAssertion) GetSet() *AssertionSet {
+	if x != nil {
+		return x.Set
+	}
+	return nil
+}
+
+func (x *SnapshotAssertion) GetRevision() uint64 {
+	if x != nil {
+		return x.Revision
+	}
+	return 0
+}
+
 type SnapshotPolicySettings struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Configured    *PolicyConfigured      `protobuf:"bytes,1,opt,name=configured,proto3" json:"configured,omitempty"`
@@ -10858,7 +11218,7 @@ type SnapshotPolicySettings struct {
 
 func (x *SnapshotPolicySettings) Reset() {
 	*x = SnapshotPolicySettings{}
-	mi := &file_log_eventpb_event_proto_msgTypes[115]
+	mi := &file_log_eventpb_event_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10870,7 +11230,7 @@ func (x *SnapshotPolicySettings) String() string {
 func (*SnapshotPolicySettings) ProtoMessage() {}
 
 func (x *SnapshotPolicySettings) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[115]
+	mi := &file_log_eventpb_event_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10883,7 +11243,7 @@ func (x *SnapshotPolicySettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotPolicySettings.ProtoReflect.Descriptor instead.
 func (*SnapshotPolicySettings) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{115}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{119}
 }
 
 func (x *SnapshotPolicySettings) GetConfigured() *PolicyConfigured {
@@ -10911,7 +11271,7 @@ type SnapshotMember struct {
 
 func (x *SnapshotMember) Reset() {
 	*x = SnapshotMember{}
-	mi := &file_log_eventpb_event_proto_msgTypes[116]
+	mi := &file_log_eventpb_event_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10923,7 +11283,7 @@ func (x *SnapshotMember) String() string {
 func (*SnapshotMember) ProtoMessage() {}
 
 func (x *SnapshotMember) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[116]
+	mi := &file_log_eventpb_event_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10936,7 +11296,7 @@ func (x *SnapshotMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotMember.ProtoReflect.Descriptor instead.
 func (*SnapshotMember) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{116}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{120}
 }
 
 func (x *SnapshotMember) GetStream() string {
@@ -10963,7 +11323,7 @@ type SnapshotNamespace struct {
 
 func (x *SnapshotNamespace) Reset() {
 	*x = SnapshotNamespace{}
-	mi := &file_log_eventpb_event_proto_msgTypes[117]
+	mi := &file_log_eventpb_event_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10975,7 +11335,7 @@ func (x *SnapshotNamespace) String() string {
 func (*SnapshotNamespace) ProtoMessage() {}
 
 func (x *SnapshotNamespace) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[117]
+	mi := &file_log_eventpb_event_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10988,7 +11348,7 @@ func (x *SnapshotNamespace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotNamespace.ProtoReflect.Descriptor instead.
 func (*SnapshotNamespace) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{117}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{121}
 }
 
 func (x *SnapshotNamespace) GetSet() *NamespaceSet {
@@ -11023,7 +11383,7 @@ type SnapshotNode struct {
 
 func (x *SnapshotNode) Reset() {
 	*x = SnapshotNode{}
-	mi := &file_log_eventpb_event_proto_msgTypes[118]
+	mi := &file_log_eventpb_event_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11035,7 +11395,7 @@ func (x *SnapshotNode) String() string {
 func (*SnapshotNode) ProtoMessage() {}
 
 func (x *SnapshotNode) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[118]
+	mi := &file_log_eventpb_event_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11048,7 +11408,7 @@ func (x *SnapshotNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotNode.ProtoReflect.Descriptor instead.
 func (*SnapshotNode) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{118}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{122}
 }
 
 func (x *SnapshotNode) GetJoined() *NodeJoined {
@@ -11131,7 +11491,7 @@ type SnapshotNodeKey struct {
 
 func (x *SnapshotNodeKey) Reset() {
 	*x = SnapshotNodeKey{}
-	mi := &file_log_eventpb_event_proto_msgTypes[119]
+	mi := &file_log_eventpb_event_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11143,7 +11503,7 @@ func (x *SnapshotNodeKey) String() string {
 func (*SnapshotNodeKey) ProtoMessage() {}
 
 func (x *SnapshotNodeKey) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[119]
+	mi := &file_log_eventpb_event_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11156,7 +11516,7 @@ func (x *SnapshotNodeKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotNodeKey.ProtoReflect.Descriptor instead.
 func (*SnapshotNodeKey) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{119}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{123}
 }
 
 func (x *SnapshotNodeKey) GetKey() []byte {
@@ -11186,7 +11546,7 @@ type SnapshotIdentity struct {
 
 func (x *SnapshotIdentity) Reset() {
 	*x = SnapshotIdentity{}
-	mi := &file_log_eventpb_event_proto_msgTypes[120]
+	mi := &file_log_eventpb_event_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11198,7 +11558,7 @@ func (x *SnapshotIdentity) String() string {
 func (*SnapshotIdentity) ProtoMessage() {}
 
 func (x *SnapshotIdentity) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[120]
+	mi := &file_log_eventpb_event_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11211,7 +11571,7 @@ func (x *SnapshotIdentity) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotIdentity.ProtoReflect.Descriptor instead.
 func (*SnapshotIdentity) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{120}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{124}
 }
 
 func (x *SnapshotIdentity) GetId() uint32 {
@@ -11264,7 +11624,7 @@ type SnapshotEndpoint struct {
 
 func (x *SnapshotEndpoint) Reset() {
 	*x = SnapshotEndpoint{}
-	mi := &file_log_eventpb_event_proto_msgTypes[121]
+	mi := &file_log_eventpb_event_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11276,7 +11636,7 @@ func (x *SnapshotEndpoint) String() string {
 func (*SnapshotEndpoint) ProtoMessage() {}
 
 func (x *SnapshotEndpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[121]
+	mi := &file_log_eventpb_event_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11289,7 +11649,7 @@ func (x *SnapshotEndpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotEndpoint.ProtoReflect.Descriptor instead.
 func (*SnapshotEndpoint) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{121}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{125}
 }
 
 func (x *SnapshotEndpoint) GetCreated() *EndpointCreated {
@@ -11355,7 +11715,7 @@ type SnapshotName struct {
 
 func (x *SnapshotName) Reset() {
 	*x = SnapshotName{}
-	mi := &file_log_eventpb_event_proto_msgTypes[122]
+	mi := &file_log_eventpb_event_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11367,7 +11727,7 @@ func (x *SnapshotName) String() string {
 func (*SnapshotName) ProtoMessage() {}
 
 func (x *SnapshotName) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[122]
+	mi := &file_log_eventpb_event_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11380,7 +11740,7 @@ func (x *SnapshotName) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotName.ProtoReflect.Descriptor instead.
 func (*SnapshotName) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{122}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{126}
 }
 
 func (x *SnapshotName) GetRef() *EndpointRef {
@@ -11429,7 +11789,7 @@ type SnapshotNameAddress struct {
 
 func (x *SnapshotNameAddress) Reset() {
 	*x = SnapshotNameAddress{}
-	mi := &file_log_eventpb_event_proto_msgTypes[123]
+	mi := &file_log_eventpb_event_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11441,7 +11801,7 @@ func (x *SnapshotNameAddress) String() string {
 func (*SnapshotNameAddress) ProtoMessage() {}
 
 func (x *SnapshotNameAddress) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[123]
+	mi := &file_log_eventpb_event_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11454,7 +11814,7 @@ func (x *SnapshotNameAddress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotNameAddress.ProtoReflect.Descriptor instead.
 func (*SnapshotNameAddress) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{123}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{127}
 }
 
 func (x *SnapshotNameAddress) GetAddress() []byte {
@@ -11489,7 +11849,7 @@ type SnapshotPolicy struct {
 
 func (x *SnapshotPolicy) Reset() {
 	*x = SnapshotPolicy{}
-	mi := &file_log_eventpb_event_proto_msgTypes[124]
+	mi := &file_log_eventpb_event_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11501,7 +11861,7 @@ func (x *SnapshotPolicy) String() string {
 func (*SnapshotPolicy) ProtoMessage() {}
 
 func (x *SnapshotPolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[124]
+	mi := &file_log_eventpb_event_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11514,7 +11874,7 @@ func (x *SnapshotPolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotPolicy.ProtoReflect.Descriptor instead.
 func (*SnapshotPolicy) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{124}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{128}
 }
 
 func (x *SnapshotPolicy) GetSet() *PolicySet {
@@ -11551,7 +11911,7 @@ type SnapshotRequest struct {
 
 func (x *SnapshotRequest) Reset() {
 	*x = SnapshotRequest{}
-	mi := &file_log_eventpb_event_proto_msgTypes[125]
+	mi := &file_log_eventpb_event_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11563,7 +11923,7 @@ func (x *SnapshotRequest) String() string {
 func (*SnapshotRequest) ProtoMessage() {}
 
 func (x *SnapshotRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[125]
+	mi := &file_log_eventpb_event_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11576,7 +11936,7 @@ func (x *SnapshotRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotRequest.ProtoReflect.Descriptor instead.
 func (*SnapshotRequest) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{125}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{129}
 }
 
 func (x *SnapshotRequest) GetId() string {
@@ -11627,7 +11987,7 @@ type SnapshotSession struct {
 
 func (x *SnapshotSession) Reset() {
 	*x = SnapshotSession{}
-	mi := &file_log_eventpb_event_proto_msgTypes[126]
+	mi := &file_log_eventpb_event_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11639,7 +11999,7 @@ func (x *SnapshotSession) String() string {
 func (*SnapshotSession) ProtoMessage() {}
 
 func (x *SnapshotSession) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[126]
+	mi := &file_log_eventpb_event_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11652,7 +12012,7 @@ func (x *SnapshotSession) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotSession.ProtoReflect.Descriptor instead.
 func (*SnapshotSession) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{126}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{130}
 }
 
 func (x *SnapshotSession) GetId() uint64 {
@@ -11694,7 +12054,7 @@ type SnapshotAnswer struct {
 
 func (x *SnapshotAnswer) Reset() {
 	*x = SnapshotAnswer{}
-	mi := &file_log_eventpb_event_proto_msgTypes[127]
+	mi := &file_log_eventpb_event_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11706,7 +12066,7 @@ func (x *SnapshotAnswer) String() string {
 func (*SnapshotAnswer) ProtoMessage() {}
 
 func (x *SnapshotAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[127]
+	mi := &file_log_eventpb_event_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11719,7 +12079,7 @@ func (x *SnapshotAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotAnswer.ProtoReflect.Descriptor instead.
 func (*SnapshotAnswer) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{127}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{131}
 }
 
 func (x *SnapshotAnswer) GetSeq() uint64 {
@@ -11755,7 +12115,7 @@ type SnapshotNote struct {
 
 func (x *SnapshotNote) Reset() {
 	*x = SnapshotNote{}
-	mi := &file_log_eventpb_event_proto_msgTypes[128]
+	mi := &file_log_eventpb_event_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11767,7 +12127,7 @@ func (x *SnapshotNote) String() string {
 func (*SnapshotNote) ProtoMessage() {}
 
 func (x *SnapshotNote) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[128]
+	mi := &file_log_eventpb_event_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11780,7 +12140,7 @@ func (x *SnapshotNote) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotNote.ProtoReflect.Descriptor instead.
 func (*SnapshotNote) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{128}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{132}
 }
 
 func (x *SnapshotNote) GetStream() string {
@@ -11817,7 +12177,7 @@ type SnapshotPart struct {
 
 func (x *SnapshotPart) Reset() {
 	*x = SnapshotPart{}
-	mi := &file_log_eventpb_event_proto_msgTypes[129]
+	mi := &file_log_eventpb_event_proto_msgTypes[133]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11829,7 +12189,7 @@ func (x *SnapshotPart) String() string {
 func (*SnapshotPart) ProtoMessage() {}
 
 func (x *SnapshotPart) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[129]
+	mi := &file_log_eventpb_event_proto_msgTypes[133]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11842,7 +12202,7 @@ func (x *SnapshotPart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotPart.ProtoReflect.Descriptor instead.
 func (*SnapshotPart) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{129}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{133}
 }
 
 func (x *SnapshotPart) GetStaged() *SnapshotStaged {
@@ -11886,7 +12246,7 @@ type SnapshotRewind struct {
 
 func (x *SnapshotRewind) Reset() {
 	*x = SnapshotRewind{}
-	mi := &file_log_eventpb_event_proto_msgTypes[130]
+	mi := &file_log_eventpb_event_proto_msgTypes[134]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11898,7 +12258,7 @@ func (x *SnapshotRewind) String() string {
 func (*SnapshotRewind) ProtoMessage() {}
 
 func (x *SnapshotRewind) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[130]
+	mi := &file_log_eventpb_event_proto_msgTypes[134]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11911,7 +12271,7 @@ func (x *SnapshotRewind) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotRewind.ProtoReflect.Descriptor instead.
 func (*SnapshotRewind) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{130}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{134}
 }
 
 func (x *SnapshotRewind) GetRevision() uint64 {
@@ -11952,7 +12312,7 @@ type SnapshotCredential struct {
 
 func (x *SnapshotCredential) Reset() {
 	*x = SnapshotCredential{}
-	mi := &file_log_eventpb_event_proto_msgTypes[131]
+	mi := &file_log_eventpb_event_proto_msgTypes[135]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11964,7 +12324,7 @@ func (x *SnapshotCredential) String() string {
 func (*SnapshotCredential) ProtoMessage() {}
 
 func (x *SnapshotCredential) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[131]
+	mi := &file_log_eventpb_event_proto_msgTypes[135]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11977,7 +12337,7 @@ func (x *SnapshotCredential) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotCredential.ProtoReflect.Descriptor instead.
 func (*SnapshotCredential) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{131}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{135}
 }
 
 func (x *SnapshotCredential) GetIssued() *CredentialIssued {
@@ -12004,7 +12364,7 @@ type SnapshotWorkload struct {
 
 func (x *SnapshotWorkload) Reset() {
 	*x = SnapshotWorkload{}
-	mi := &file_log_eventpb_event_proto_msgTypes[132]
+	mi := &file_log_eventpb_event_proto_msgTypes[136]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12016,7 +12376,7 @@ func (x *SnapshotWorkload) String() string {
 func (*SnapshotWorkload) ProtoMessage() {}
 
 func (x *SnapshotWorkload) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[132]
+	mi := &file_log_eventpb_event_proto_msgTypes[136]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12029,7 +12389,7 @@ func (x *SnapshotWorkload) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotWorkload.ProtoReflect.Descriptor instead.
 func (*SnapshotWorkload) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{132}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{136}
 }
 
 func (x *SnapshotWorkload) GetSet() *WorkloadSet {
@@ -12056,7 +12416,7 @@ type SnapshotSettings struct {
 
 func (x *SnapshotSettings) Reset() {
 	*x = SnapshotSettings{}
-	mi := &file_log_eventpb_event_proto_msgTypes[133]
+	mi := &file_log_eventpb_event_proto_msgTypes[137]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12068,7 +12428,7 @@ func (x *SnapshotSettings) String() string {
 func (*SnapshotSettings) ProtoMessage() {}
 
 func (x *SnapshotSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[133]
+	mi := &file_log_eventpb_event_proto_msgTypes[137]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12081,7 +12441,7 @@ func (x *SnapshotSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotSettings.ProtoReflect.Descriptor instead.
 func (*SnapshotSettings) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{133}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{137}
 }
 
 func (x *SnapshotSettings) GetConfigured() *ClusterConfigured {
@@ -12110,7 +12470,7 @@ type SnapshotService struct {
 
 func (x *SnapshotService) Reset() {
 	*x = SnapshotService{}
-	mi := &file_log_eventpb_event_proto_msgTypes[134]
+	mi := &file_log_eventpb_event_proto_msgTypes[138]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12122,7 +12482,7 @@ func (x *SnapshotService) String() string {
 func (*SnapshotService) ProtoMessage() {}
 
 func (x *SnapshotService) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[134]
+	mi := &file_log_eventpb_event_proto_msgTypes[138]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12135,7 +12495,7 @@ func (x *SnapshotService) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotService.ProtoReflect.Descriptor instead.
 func (*SnapshotService) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{134}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{138}
 }
 
 func (x *SnapshotService) GetSet() *ServiceSet {
@@ -12179,7 +12539,7 @@ type SnapshotBackends struct {
 
 func (x *SnapshotBackends) Reset() {
 	*x = SnapshotBackends{}
-	mi := &file_log_eventpb_event_proto_msgTypes[135]
+	mi := &file_log_eventpb_event_proto_msgTypes[139]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12191,7 +12551,7 @@ func (x *SnapshotBackends) String() string {
 func (*SnapshotBackends) ProtoMessage() {}
 
 func (x *SnapshotBackends) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[135]
+	mi := &file_log_eventpb_event_proto_msgTypes[139]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12204,7 +12564,7 @@ func (x *SnapshotBackends) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotBackends.ProtoReflect.Descriptor instead.
 func (*SnapshotBackends) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{135}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{139}
 }
 
 func (x *SnapshotBackends) GetRef() *BackendsRef {
@@ -12252,7 +12612,7 @@ type SnapshotBackend struct {
 
 func (x *SnapshotBackend) Reset() {
 	*x = SnapshotBackend{}
-	mi := &file_log_eventpb_event_proto_msgTypes[136]
+	mi := &file_log_eventpb_event_proto_msgTypes[140]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12264,7 +12624,7 @@ func (x *SnapshotBackend) String() string {
 func (*SnapshotBackend) ProtoMessage() {}
 
 func (x *SnapshotBackend) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[136]
+	mi := &file_log_eventpb_event_proto_msgTypes[140]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12277,7 +12637,7 @@ func (x *SnapshotBackend) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotBackend.ProtoReflect.Descriptor instead.
 func (*SnapshotBackend) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{136}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{140}
 }
 
 func (x *SnapshotBackend) GetRef() *BackendsRef {
@@ -12351,7 +12711,7 @@ type SnapshotRemoteEndpoint struct {
 
 func (x *SnapshotRemoteEndpoint) Reset() {
 	*x = SnapshotRemoteEndpoint{}
-	mi := &file_log_eventpb_event_proto_msgTypes[137]
+	mi := &file_log_eventpb_event_proto_msgTypes[141]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12363,7 +12723,7 @@ func (x *SnapshotRemoteEndpoint) String() string {
 func (*SnapshotRemoteEndpoint) ProtoMessage() {}
 
 func (x *SnapshotRemoteEndpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[137]
+	mi := &file_log_eventpb_event_proto_msgTypes[141]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12376,7 +12736,7 @@ func (x *SnapshotRemoteEndpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotRemoteEndpoint.ProtoReflect.Descriptor instead.
 func (*SnapshotRemoteEndpoint) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{137}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{141}
 }
 
 func (x *SnapshotRemoteEndpoint) GetEndpoint() *RemoteEndpoint {
@@ -12428,7 +12788,7 @@ type SnapshotCluster struct {
 
 func (x *SnapshotCluster) Reset() {
 	*x = SnapshotCluster{}
-	mi := &file_log_eventpb_event_proto_msgTypes[138]
+	mi := &file_log_eventpb_event_proto_msgTypes[142]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12440,7 +12800,7 @@ func (x *SnapshotCluster) String() string {
 func (*SnapshotCluster) ProtoMessage() {}
 
 func (x *SnapshotCluster) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[138]
+	mi := &file_log_eventpb_event_proto_msgTypes[142]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12453,7 +12813,7 @@ func (x *SnapshotCluster) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotCluster.ProtoReflect.Descriptor instead.
 func (*SnapshotCluster) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{138}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{142}
 }
 
 func (x *SnapshotCluster) GetConnected() *ClusterConnected {
@@ -12509,7 +12869,7 @@ type SnapshotExport struct {
 
 func (x *SnapshotExport) Reset() {
 	*x = SnapshotExport{}
-	mi := &file_log_eventpb_event_proto_msgTypes[139]
+	mi := &file_log_eventpb_event_proto_msgTypes[143]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12521,7 +12881,7 @@ func (x *SnapshotExport) String() string {
 func (*SnapshotExport) ProtoMessage() {}
 
 func (x *SnapshotExport) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[139]
+	mi := &file_log_eventpb_event_proto_msgTypes[143]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12534,7 +12894,7 @@ func (x *SnapshotExport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotExport.ProtoReflect.Descriptor instead.
 func (*SnapshotExport) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{139}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{143}
 }
 
 func (x *SnapshotExport) GetExport() *ServiceExport {
@@ -12577,7 +12937,7 @@ type ArchiveHeader struct {
 
 func (x *ArchiveHeader) Reset() {
 	*x = ArchiveHeader{}
-	mi := &file_log_eventpb_event_proto_msgTypes[140]
+	mi := &file_log_eventpb_event_proto_msgTypes[144]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12589,7 +12949,7 @@ func (x *ArchiveHeader) String() string {
 func (*ArchiveHeader) ProtoMessage() {}
 
 func (x *ArchiveHeader) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[140]
+	mi := &file_log_eventpb_event_proto_msgTypes[144]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12602,7 +12962,7 @@ func (x *ArchiveHeader) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ArchiveHeader.ProtoReflect.Descriptor instead.
 func (*ArchiveHeader) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{140}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{144}
 }
 
 func (x *ArchiveHeader) GetCluster() string {
@@ -12671,7 +13031,7 @@ type SnapshotGroup struct {
 
 func (x *SnapshotGroup) Reset() {
 	*x = SnapshotGroup{}
-	mi := &file_log_eventpb_event_proto_msgTypes[141]
+	mi := &file_log_eventpb_event_proto_msgTypes[145]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12683,7 +13043,7 @@ func (x *SnapshotGroup) String() string {
 func (*SnapshotGroup) ProtoMessage() {}
 
 func (x *SnapshotGroup) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[141]
+	mi := &file_log_eventpb_event_proto_msgTypes[145]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12696,7 +13056,7 @@ func (x *SnapshotGroup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotGroup.ProtoReflect.Descriptor instead.
 func (*SnapshotGroup) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{141}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{145}
 }
 
 func (x *SnapshotGroup) GetGroup() *GroupChanged {
@@ -12723,7 +13083,7 @@ type EdgeRef struct {
 
 func (x *EdgeRef) Reset() {
 	*x = EdgeRef{}
-	mi := &file_log_eventpb_event_proto_msgTypes[142]
+	mi := &file_log_eventpb_event_proto_msgTypes[146]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12735,7 +13095,7 @@ func (x *EdgeRef) String() string {
 func (*EdgeRef) ProtoMessage() {}
 
 func (x *EdgeRef) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[142]
+	mi := &file_log_eventpb_event_proto_msgTypes[146]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12748,7 +13108,7 @@ func (x *EdgeRef) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EdgeRef.ProtoReflect.Descriptor instead.
 func (*EdgeRef) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{142}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{146}
 }
 
 func (x *EdgeRef) GetKind() EdgeKind {
@@ -12786,7 +13146,7 @@ type EdgeSet struct {
 
 func (x *EdgeSet) Reset() {
 	*x = EdgeSet{}
-	mi := &file_log_eventpb_event_proto_msgTypes[143]
+	mi := &file_log_eventpb_event_proto_msgTypes[147]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12798,7 +13158,7 @@ func (x *EdgeSet) String() string {
 func (*EdgeSet) ProtoMessage() {}
 
 func (x *EdgeSet) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[143]
+	mi := &file_log_eventpb_event_proto_msgTypes[147]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12811,7 +13171,7 @@ func (x *EdgeSet) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EdgeSet.ProtoReflect.Descriptor instead.
 func (*EdgeSet) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{143}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{147}
 }
 
 func (x *EdgeSet) GetRef() *EdgeRef {
@@ -12887,7 +13247,7 @@ type EdgeDeleted struct {
 
 func (x *EdgeDeleted) Reset() {
 	*x = EdgeDeleted{}
-	mi := &file_log_eventpb_event_proto_msgTypes[144]
+	mi := &file_log_eventpb_event_proto_msgTypes[148]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12899,7 +13259,7 @@ func (x *EdgeDeleted) String() string {
 func (*EdgeDeleted) ProtoMessage() {}
 
 func (x *EdgeDeleted) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[144]
+	mi := &file_log_eventpb_event_proto_msgTypes[148]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12912,7 +13272,7 @@ func (x *EdgeDeleted) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EdgeDeleted.ProtoReflect.Descriptor instead.
 func (*EdgeDeleted) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{144}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{148}
 }
 
 func (x *EdgeDeleted) GetRef() *EdgeRef {
@@ -12934,7 +13294,7 @@ type AddressPool struct {
 
 func (x *AddressPool) Reset() {
 	*x = AddressPool{}
-	mi := &file_log_eventpb_event_proto_msgTypes[145]
+	mi := &file_log_eventpb_event_proto_msgTypes[149]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12946,7 +13306,7 @@ func (x *AddressPool) String() string {
 func (*AddressPool) ProtoMessage() {}
 
 func (x *AddressPool) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[145]
+	mi := &file_log_eventpb_event_proto_msgTypes[149]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12959,7 +13319,7 @@ func (x *AddressPool) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddressPool.ProtoReflect.Descriptor instead.
 func (*AddressPool) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{145}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{149}
 }
 
 func (x *AddressPool) GetBlocks() []*AddressBlock {
@@ -13002,7 +13362,7 @@ type AddressBlock struct {
 
 func (x *AddressBlock) Reset() {
 	*x = AddressBlock{}
-	mi := &file_log_eventpb_event_proto_msgTypes[146]
+	mi := &file_log_eventpb_event_proto_msgTypes[150]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13014,7 +13374,7 @@ func (x *AddressBlock) String() string {
 func (*AddressBlock) ProtoMessage() {}
 
 func (x *AddressBlock) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[146]
+	mi := &file_log_eventpb_event_proto_msgTypes[150]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13027,7 +13387,7 @@ func (x *AddressBlock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddressBlock.ProtoReflect.Descriptor instead.
 func (*AddressBlock) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{146}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{150}
 }
 
 func (x *AddressBlock) GetCidr() string {
@@ -13064,7 +13424,7 @@ type L2Policy struct {
 
 func (x *L2Policy) Reset() {
 	*x = L2Policy{}
-	mi := &file_log_eventpb_event_proto_msgTypes[147]
+	mi := &file_log_eventpb_event_proto_msgTypes[151]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13076,7 +13436,7 @@ func (x *L2Policy) String() string {
 func (*L2Policy) ProtoMessage() {}
 
 func (x *L2Policy) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[147]
+	mi := &file_log_eventpb_event_proto_msgTypes[151]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13089,7 +13449,7 @@ func (x *L2Policy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use L2Policy.ProtoReflect.Descriptor instead.
 func (*L2Policy) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{147}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{151}
 }
 
 func (x *L2Policy) GetServiceSelector() *Selector {
@@ -13137,7 +13497,7 @@ type BgpCluster struct {
 
 func (x *BgpCluster) Reset() {
 	*x = BgpCluster{}
-	mi := &file_log_eventpb_event_proto_msgTypes[148]
+	mi := &file_log_eventpb_event_proto_msgTypes[152]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13149,7 +13509,7 @@ func (x *BgpCluster) String() string {
 func (*BgpCluster) ProtoMessage() {}
 
 func (x *BgpCluster) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[148]
+	mi := &file_log_eventpb_event_proto_msgTypes[152]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13162,7 +13522,7 @@ func (x *BgpCluster) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BgpCluster.ProtoReflect.Descriptor instead.
 func (*BgpCluster) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{148}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{152}
 }
 
 func (x *BgpCluster) GetNodeSelector() *Selector {
@@ -13191,7 +13551,7 @@ type BgpInstance struct {
 
 func (x *BgpInstance) Reset() {
 	*x = BgpInstance{}
-	mi := &file_log_eventpb_event_proto_msgTypes[149]
+	mi := &file_log_eventpb_event_proto_msgTypes[153]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13203,7 +13563,7 @@ func (x *BgpInstance) String() string {
 func (*BgpInstance) ProtoMessage() {}
 
 func (x *BgpInstance) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[149]
+	mi := &file_log_eventpb_event_proto_msgTypes[153]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13216,7 +13576,7 @@ func (x *BgpInstance) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BgpInstance.ProtoReflect.Descriptor instead.
 func (*BgpInstance) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{149}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{153}
 }
 
 func (x *BgpInstance) GetName() string {
@@ -13261,7 +13621,7 @@ type BgpPeer struct {
 
 func (x *BgpPeer) Reset() {
 	*x = BgpPeer{}
-	mi := &file_log_eventpb_event_proto_msgTypes[150]
+	mi := &file_log_eventpb_event_proto_msgTypes[154]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13273,7 +13633,7 @@ func (x *BgpPeer) String() string {
 func (*BgpPeer) ProtoMessage() {}
 
 func (x *BgpPeer) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[150]
+	mi := &file_log_eventpb_event_proto_msgTypes[154]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13286,7 +13646,7 @@ func (x *BgpPeer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BgpPeer.ProtoReflect.Descriptor instead.
 func (*BgpPeer) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{150}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{154}
 }
 
 func (x *BgpPeer) GetName() string {
@@ -13343,7 +13703,7 @@ type BgpPeerConfig struct {
 
 func (x *BgpPeerConfig) Reset() {
 	*x = BgpPeerConfig{}
-	mi := &file_log_eventpb_event_proto_msgTypes[151]
+	mi := &file_log_eventpb_event_proto_msgTypes[155]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13355,7 +13715,7 @@ func (x *BgpPeerConfig) String() string {
 func (*BgpPeerConfig) ProtoMessage() {}
 
 func (x *BgpPeerConfig) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[151]
+	mi := &file_log_eventpb_event_proto_msgTypes[155]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13368,7 +13728,7 @@ func (x *BgpPeerConfig) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BgpPeerConfig.ProtoReflect.Descriptor instead.
 func (*BgpPeerConfig) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{151}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{155}
 }
 
 func (x *BgpPeerConfig) GetHoldSeconds() uint32 {
@@ -13451,7 +13811,7 @@ type BgpFamily struct {
 
 func (x *BgpFamily) Reset() {
 	*x = BgpFamily{}
-	mi := &file_log_eventpb_event_proto_msgTypes[152]
+	mi := &file_log_eventpb_event_proto_msgTypes[156]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13463,7 +13823,7 @@ func (x *BgpFamily) String() string {
 func (*BgpFamily) ProtoMessage() {}
 
 func (x *BgpFamily) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[152]
+	mi := &file_log_eventpb_event_proto_msgTypes[156]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13476,7 +13836,7 @@ func (x *BgpFamily) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BgpFamily.ProtoReflect.Descriptor instead.
 func (*BgpFamily) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{152}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{156}
 }
 
 func (x *BgpFamily) GetIpv6() bool {
@@ -13504,7 +13864,7 @@ type Bfd struct {
 
 func (x *Bfd) Reset() {
 	*x = Bfd{}
-	mi := &file_log_eventpb_event_proto_msgTypes[153]
+	mi := &file_log_eventpb_event_proto_msgTypes[157]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13516,7 +13876,7 @@ func (x *Bfd) String() string {
 func (*Bfd) ProtoMessage() {}
 
 func (x *Bfd) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[153]
+	mi := &file_log_eventpb_event_proto_msgTypes[157]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13529,7 +13889,7 @@ func (x *Bfd) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Bfd.ProtoReflect.Descriptor instead.
 func (*Bfd) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{153}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{157}
 }
 
 func (x *Bfd) GetTransmitMs() uint32 {
@@ -13562,7 +13922,7 @@ type BgpAdvertisements struct {
 
 func (x *BgpAdvertisements) Reset() {
 	*x = BgpAdvertisements{}
-	mi := &file_log_eventpb_event_proto_msgTypes[154]
+	mi := &file_log_eventpb_event_proto_msgTypes[158]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13574,7 +13934,7 @@ func (x *BgpAdvertisements) String() string {
 func (*BgpAdvertisements) ProtoMessage() {}
 
 func (x *BgpAdvertisements) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[154]
+	mi := &file_log_eventpb_event_proto_msgTypes[158]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13587,7 +13947,7 @@ func (x *BgpAdvertisements) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BgpAdvertisements.ProtoReflect.Descriptor instead.
 func (*BgpAdvertisements) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{154}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{158}
 }
 
 func (x *BgpAdvertisements) GetItems() []*BgpAdvertisement {
@@ -13617,7 +13977,7 @@ type BgpAdvertisement struct {
 
 func (x *BgpAdvertisement) Reset() {
 	*x = BgpAdvertisement{}
-	mi := &file_log_eventpb_event_proto_msgTypes[155]
+	mi := &file_log_eventpb_event_proto_msgTypes[159]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13629,7 +13989,7 @@ func (x *BgpAdvertisement) String() string {
 func (*BgpAdvertisement) ProtoMessage() {}
 
 func (x *BgpAdvertisement) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[155]
+	mi := &file_log_eventpb_event_proto_msgTypes[159]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13642,7 +14002,7 @@ func (x *BgpAdvertisement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BgpAdvertisement.ProtoReflect.Descriptor instead.
 func (*BgpAdvertisement) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{155}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{159}
 }
 
 func (x *BgpAdvertisement) GetPodCidr() bool {
@@ -13724,7 +14084,7 @@ type BgpCommunity struct {
 
 func (x *BgpCommunity) Reset() {
 	*x = BgpCommunity{}
-	mi := &file_log_eventpb_event_proto_msgTypes[156]
+	mi := &file_log_eventpb_event_proto_msgTypes[160]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13736,7 +14096,7 @@ func (x *BgpCommunity) String() string {
 func (*BgpCommunity) ProtoMessage() {}
 
 func (x *BgpCommunity) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[156]
+	mi := &file_log_eventpb_event_proto_msgTypes[160]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13749,7 +14109,7 @@ func (x *BgpCommunity) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BgpCommunity.ProtoReflect.Descriptor instead.
 func (*BgpCommunity) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{156}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{160}
 }
 
 func (x *BgpCommunity) GetValue() uint32 {
@@ -13770,7 +14130,7 @@ type BgpLargeCommunity struct {
 
 func (x *BgpLargeCommunity) Reset() {
 	*x = BgpLargeCommunity{}
-	mi := &file_log_eventpb_event_proto_msgTypes[157]
+	mi := &file_log_eventpb_event_proto_msgTypes[161]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13782,7 +14142,7 @@ func (x *BgpLargeCommunity) String() string {
 func (*BgpLargeCommunity) ProtoMessage() {}
 
 func (x *BgpLargeCommunity) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[157]
+	mi := &file_log_eventpb_event_proto_msgTypes[161]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13795,7 +14155,7 @@ func (x *BgpLargeCommunity) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BgpLargeCommunity.ProtoReflect.Descriptor instead.
 func (*BgpLargeCommunity) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{157}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{161}
 }
 
 func (x *BgpLargeCommunity) GetAsn() uint32 {
@@ -13828,7 +14188,7 @@ type BgpOverride struct {
 
 func (x *BgpOverride) Reset() {
 	*x = BgpOverride{}
-	mi := &file_log_eventpb_event_proto_msgTypes[158]
+	mi := &file_log_eventpb_event_proto_msgTypes[162]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13840,7 +14200,7 @@ func (x *BgpOverride) String() string {
 func (*BgpOverride) ProtoMessage() {}
 
 func (x *BgpOverride) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[158]
+	mi := &file_log_eventpb_event_proto_msgTypes[162]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13853,7 +14213,7 @@ func (x *BgpOverride) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BgpOverride.ProtoReflect.Descriptor instead.
 func (*BgpOverride) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{158}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{162}
 }
 
 func (x *BgpOverride) GetInstances() []*BgpInstanceOverride {
@@ -13877,7 +14237,7 @@ type BgpInstanceOverride struct {
 
 func (x *BgpInstanceOverride) Reset() {
 	*x = BgpInstanceOverride{}
-	mi := &file_log_eventpb_event_proto_msgTypes[159]
+	mi := &file_log_eventpb_event_proto_msgTypes[163]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13889,7 +14249,7 @@ func (x *BgpInstanceOverride) String() string {
 func (*BgpInstanceOverride) ProtoMessage() {}
 
 func (x *BgpInstanceOverride) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[159]
+	mi := &file_log_eventpb_event_proto_msgTypes[163]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13902,7 +14262,7 @@ func (x *BgpInstanceOverride) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BgpInstanceOverride.ProtoReflect.Descriptor instead.
 func (*BgpInstanceOverride) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{159}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{163}
 }
 
 func (x *BgpInstanceOverride) GetName() string {
@@ -13951,7 +14311,7 @@ type BgpPeerOverride struct {
 
 func (x *BgpPeerOverride) Reset() {
 	*x = BgpPeerOverride{}
-	mi := &file_log_eventpb_event_proto_msgTypes[160]
+	mi := &file_log_eventpb_event_proto_msgTypes[164]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13963,7 +14323,7 @@ func (x *BgpPeerOverride) String() string {
 func (*BgpPeerOverride) ProtoMessage() {}
 
 func (x *BgpPeerOverride) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[160]
+	mi := &file_log_eventpb_event_proto_msgTypes[164]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13976,7 +14336,7 @@ func (x *BgpPeerOverride) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BgpPeerOverride.ProtoReflect.Descriptor instead.
 func (*BgpPeerOverride) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{160}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{164}
 }
 
 func (x *BgpPeerOverride) GetName() string {
@@ -14011,7 +14371,7 @@ type AddressesMoved struct {
 
 func (x *AddressesMoved) Reset() {
 	*x = AddressesMoved{}
-	mi := &file_log_eventpb_event_proto_msgTypes[161]
+	mi := &file_log_eventpb_event_proto_msgTypes[165]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14023,7 +14383,7 @@ func (x *AddressesMoved) String() string {
 func (*AddressesMoved) ProtoMessage() {}
 
 func (x *AddressesMoved) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[161]
+	mi := &file_log_eventpb_event_proto_msgTypes[165]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14036,7 +14396,7 @@ func (x *AddressesMoved) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddressesMoved.ProtoReflect.Descriptor instead.
 func (*AddressesMoved) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{161}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{165}
 }
 
 func (x *AddressesMoved) GetMoves() []*AddressMove {
@@ -14057,7 +14417,7 @@ type AddressMove struct {
 
 func (x *AddressMove) Reset() {
 	*x = AddressMove{}
-	mi := &file_log_eventpb_event_proto_msgTypes[162]
+	mi := &file_log_eventpb_event_proto_msgTypes[166]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14069,7 +14429,7 @@ func (x *AddressMove) String() string {
 func (*AddressMove) ProtoMessage() {}
 
 func (x *AddressMove) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[162]
+	mi := &file_log_eventpb_event_proto_msgTypes[166]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14082,7 +14442,7 @@ func (x *AddressMove) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddressMove.ProtoReflect.Descriptor instead.
 func (*AddressMove) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{162}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{166}
 }
 
 func (x *AddressMove) GetAddresses() [][]byte {
@@ -14120,7 +14480,7 @@ type Allocation struct {
 
 func (x *Allocation) Reset() {
 	*x = Allocation{}
-	mi := &file_log_eventpb_event_proto_msgTypes[163]
+	mi := &file_log_eventpb_event_proto_msgTypes[167]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14132,7 +14492,7 @@ func (x *Allocation) String() string {
 func (*Allocation) ProtoMessage() {}
 
 func (x *Allocation) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[163]
+	mi := &file_log_eventpb_event_proto_msgTypes[167]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14145,7 +14505,7 @@ func (x *Allocation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Allocation.ProtoReflect.Descriptor instead.
 func (*Allocation) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{163}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{167}
 }
 
 func (x *Allocation) GetReported() [][]byte {
@@ -14195,7 +14555,7 @@ type AllocatedAddress struct {
 
 func (x *AllocatedAddress) Reset() {
 	*x = AllocatedAddress{}
-	mi := &file_log_eventpb_event_proto_msgTypes[164]
+	mi := &file_log_eventpb_event_proto_msgTypes[168]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14207,7 +14567,7 @@ func (x *AllocatedAddress) String() string {
 func (*AllocatedAddress) ProtoMessage() {}
 
 func (x *AllocatedAddress) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[164]
+	mi := &file_log_eventpb_event_proto_msgTypes[168]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14220,7 +14580,7 @@ func (x *AllocatedAddress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AllocatedAddress.ProtoReflect.Descriptor instead.
 func (*AllocatedAddress) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{164}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{168}
 }
 
 func (x *AllocatedAddress) GetAddress() []byte {
@@ -14262,7 +14622,7 @@ type SnapshotEdge struct {
 
 func (x *SnapshotEdge) Reset() {
 	*x = SnapshotEdge{}
-	mi := &file_log_eventpb_event_proto_msgTypes[165]
+	mi := &file_log_eventpb_event_proto_msgTypes[169]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14274,7 +14634,7 @@ func (x *SnapshotEdge) String() string {
 func (*SnapshotEdge) ProtoMessage() {}
 
 func (x *SnapshotEdge) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[165]
+	mi := &file_log_eventpb_event_proto_msgTypes[169]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14287,7 +14647,7 @@ func (x *SnapshotEdge) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotEdge.ProtoReflect.Descriptor instead.
 func (*SnapshotEdge) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{165}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{169}
 }
 
 func (x *SnapshotEdge) GetSet() *EdgeSet {
@@ -14321,7 +14681,7 @@ type SnapshotCondition struct {
 
 func (x *SnapshotCondition) Reset() {
 	*x = SnapshotCondition{}
-	mi := &file_log_eventpb_event_proto_msgTypes[166]
+	mi := &file_log_eventpb_event_proto_msgTypes[170]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14333,7 +14693,7 @@ func (x *SnapshotCondition) String() string {
 func (*SnapshotCondition) ProtoMessage() {}
 
 func (x *SnapshotCondition) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[166]
+	mi := &file_log_eventpb_event_proto_msgTypes[170]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14346,7 +14706,7 @@ func (x *SnapshotCondition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotCondition.ProtoReflect.Descriptor instead.
 func (*SnapshotCondition) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{166}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{170}
 }
 
 func (x *SnapshotCondition) GetAssessed() *NodeAssessed {
@@ -14377,7 +14737,7 @@ type SnapshotAnnouncer struct {
 
 func (x *SnapshotAnnouncer) Reset() {
 	*x = SnapshotAnnouncer{}
-	mi := &file_log_eventpb_event_proto_msgTypes[167]
+	mi := &file_log_eventpb_event_proto_msgTypes[171]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14389,7 +14749,7 @@ func (x *SnapshotAnnouncer) String() string {
 func (*SnapshotAnnouncer) ProtoMessage() {}
 
 func (x *SnapshotAnnouncer) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[167]
+	mi := &file_log_eventpb_event_proto_msgTypes[171]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14402,7 +14762,7 @@ func (x *SnapshotAnnouncer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotAnnouncer.ProtoReflect.Descriptor instead.
 func (*SnapshotAnnouncer) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{167}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{171}
 }
 
 func (x *SnapshotAnnouncer) GetAddress() []byte {
@@ -14451,7 +14811,7 @@ var File_log_eventpb_event_proto protoreflect.FileDescriptor
 
 const file_log_eventpb_event_proto_rawDesc = "" +
 	"\n" +
-	"\x17log/eventpb/event.proto\x12\x0evarve.event.v1\"\xbc\"\n" +
+	"\x17log/eventpb/event.proto\x12\x0evarve.event.v1\"\xd2#\n" +
 	"\x05Event\x12 \n" +
 	"\ftime_unix_ns\x18\x01 \x01(\x03R\n" +
 	"timeUnixNs\x12+\n" +
@@ -14475,7 +14835,9 @@ const file_log_eventpb_event_proto_rawDesc = "" +
 	"policy_set\x18\x10 \x01(\v2\x19.varve.event.v1.PolicySetH\x00R\tpolicySet\x12F\n" +
 	"\x0epolicy_deleted\x18\x11 \x01(\v2\x1d.varve.event.v1.PolicyDeletedH\x00R\rpolicyDeleted\x12C\n" +
 	"\rnamespace_set\x18\x14 \x01(\v2\x1c.varve.event.v1.NamespaceSetH\x00R\fnamespaceSet\x12O\n" +
-	"\x11namespace_deleted\x18\x15 \x01(\v2 .varve.event.v1.NamespaceDeletedH\x00R\x10namespaceDeleted\x12L\n" +
+	"\x11namespace_deleted\x18\x15 \x01(\v2 .varve.event.v1.NamespaceDeletedH\x00R\x10namespaceDeleted\x12C\n" +
+	"\rassertion_set\x18\x18 \x01(\v2\x1c.varve.event.v1.AssertionSetH\x00R\fassertionSet\x12O\n" +
+	"\x11assertion_deleted\x18\x19 \x01(\v2 .varve.event.v1.AssertionDeletedH\x00R\x10assertionDeleted\x12L\n" +
 	"\x10endpoint_created\x18  \x01(\v2\x1f.varve.event.v1.EndpointCreatedH\x00R\x0fendpointCreated\x12L\n" +
 	"\x10endpoint_updated\x18! \x01(\v2\x1f.varve.event.v1.EndpointUpdatedH\x00R\x0fendpointUpdated\x12L\n" +
 	"\x10endpoint_deleted\x18\" \x01(\v2\x1f.varve.event.v1.EndpointDeletedH\x00R\x0fendpointDeleted\x12@\n" +
@@ -14821,7 +15183,25 @@ const file_log_eventpb_event_proto_rawDesc = "" +
 	"no_session\x18\x04 \x01(\bR\tnoSession\x12\x14\n" +
 	"\x05stale\x18\x05 \x03(\tR\x05stale\x12!\n" +
 	"\fstale_reason\x18\x06 \x01(\tR\vstaleReason\x12\x14\n" +
-	"\x05wrong\x18\a \x01(\tR\x05wrong\">\n" +
+	"\x05wrong\x18\a \x01(\tR\x05wrong\"@\n" +
+	"\fAssertionRef\x12\x1c\n" +
+	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x12\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name\"\x9a\x02\n" +
+	"\fAssertionSet\x12.\n" +
+	"\x03ref\x18\x01 \x01(\v2\x1c.varve.event.v1.AssertionRefR\x03ref\x12;\n" +
+	"\x06expect\x18\x02 \x01(\x0e2#.varve.event.v1.AssertionSet.ExpectR\x06expect\x12\x12\n" +
+	"\x04from\x18\x03 \x03(\tR\x04from\x12\x0e\n" +
+	"\x02to\x18\x04 \x01(\tR\x02to\x12\x14\n" +
+	"\x05ports\x18\x05 \x03(\tR\x05ports\x12 \n" +
+	"\vdescription\x18\x06 \x01(\tR\vdescription\"A\n" +
+	"\x06Expect\x12\x16\n" +
+	"\x12EXPECT_UNSPECIFIED\x10\x00\x12\b\n" +
+	"\x04ONLY\x10\x01\x12\t\n" +
+	"\x05NEVER\x10\x02\x12\n" +
+	"\n" +
+	"\x06ALWAYS\x10\x03\"B\n" +
+	"\x10AssertionDeleted\x12.\n" +
+	"\x03ref\x18\x01 \x01(\v2\x1c.varve.event.v1.AssertionRefR\x03ref\">\n" +
 	"\n" +
 	"ServiceRef\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x12\n" +
@@ -15080,7 +15460,7 @@ const file_log_eventpb_event_proto_rawDesc = "" +
 	"vocabulary\"v\n" +
 	"\x12CorrectionsEnabled\x12=\n" +
 	"\vcorrections\x18\x01 \x01(\v2\x1b.varve.event.v1.CorrectionsR\vcorrections\x12!\n" +
-	"\funless_wider\x18\x02 \x01(\bR\vunlessWider\"\xeb\x05\n" +
+	"\funless_wider\x18\x02 \x01(\bR\vunlessWider\"\x90\x06\n" +
 	"\vCorrections\x12+\n" +
 	"\x11selected_backends\x18\x01 \x01(\bR\x10selectedBackends\x12-\n" +
 	"\x12unchecked_backends\x18\x02 \x01(\bR\x11uncheckedBackends\x12+\n" +
@@ -15101,7 +15481,8 @@ const file_log_eventpb_event_proto_rawDesc = "" +
 	"\x0esearch_domains\x18\x0e \x01(\bR\rsearchDomains\x12$\n" +
 	"\x0ecidrs_of_nodes\x18\x0f \x01(\bR\fcidrsOfNodes\x120\n" +
 	"\x14strict_host_firewall\x18\x10 \x01(\bR\x12strictHostFirewall\x12#\n" +
-	"\rdenied_groups\x18\x11 \x01(\bR\fdeniedGroups\"J\n" +
+	"\rdenied_groups\x18\x11 \x01(\bR\fdeniedGroups\x12#\n" +
+	"\rlagging_nodes\x18\x12 \x01(\bR\flaggingNodes\"J\n" +
 	"\x06Listed\x12&\n" +
 	"\x0fwritten_unix_ns\x18\x01 \x01(\x03R\rwrittenUnixNs\x12\x18\n" +
 	"\amanager\x18\x02 \x01(\tR\amanager\"\x95\x01\n" +
@@ -15147,7 +15528,7 @@ const file_log_eventpb_event_proto_rawDesc = "" +
 	"\x03set\x18\x01 \x01(\tR\x03set\x12\x16\n" +
 	"\x06commit\x18\x02 \x01(\tR\x06commit\x12 \n" +
 	"\vuncommitted\x18\x03 \x01(\bR\vuncommitted\x12\x1a\n" +
-	"\breplaces\x18\x04 \x01(\fR\breplaces\"\xd0\x05\n" +
+	"\breplaces\x18\x04 \x01(\fR\breplaces\"\x8e\x06\n" +
 	"\x06Object\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x16\n" +
 	"\x06stream\x18\x02 \x01(\tR\x06stream\x12<\n" +
@@ -15161,7 +15542,8 @@ const file_log_eventpb_event_proto_rawDesc = "" +
 	"\vnode_labels\x18\n" +
 	" \x01(\v2\x1c.varve.event.v1.NodeLabelledH\x00R\n" +
 	"nodeLabels\x12<\n" +
-	"\acluster\x18\v \x01(\v2 .varve.event.v1.ClusterConnectedH\x00R\acluster\x12\x1a\n" +
+	"\acluster\x18\v \x01(\v2 .varve.event.v1.ClusterConnectedH\x00R\acluster\x12<\n" +
+	"\tassertion\x18\f \x01(\v2\x1c.varve.event.v1.AssertionSetH\x00R\tassertion\x12\x1a\n" +
 	"\breplaces\x18  \x01(\fR\breplaces\x12)\n" +
 	"\x10created_revision\x18! \x01(\x04R\x0fcreatedRevision\x12\x1f\n" +
 	"\vshares_with\x18\" \x03(\tR\n" +
@@ -15282,7 +15664,7 @@ const file_log_eventpb_event_proto_rawDesc = "" +
 	"lastUnixNs\"H\n" +
 	"\x12SnapshotCorrection\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\rR\x06number\x12\x1a\n" +
-	"\brevision\x18\x02 \x01(\x04R\brevision\"\xe3\f\n" +
+	"\brevision\x18\x02 \x01(\x04R\brevision\"\xa6\r\n" +
 	"\x0eSnapshotRecord\x12A\n" +
 	"\tnamespace\x18\x01 \x01(\v2!.varve.event.v1.SnapshotNamespaceH\x00R\tnamespace\x122\n" +
 	"\x04node\x18\x02 \x01(\v2\x1c.varve.event.v1.SnapshotNodeH\x00R\x04node\x12>\n" +
@@ -15312,8 +15694,12 @@ const file_log_eventpb_event_proto_rawDesc = "" +
 	"\tannouncer\x188 \x01(\v2!.varve.event.v1.SnapshotAnnouncerH\x00R\tannouncer\x12A\n" +
 	"\tcondition\x189 \x01(\v2!.varve.event.v1.SnapshotConditionH\x00R\tcondition\x128\n" +
 	"\x06member\x18: \x01(\v2\x1e.varve.event.v1.SnapshotMemberH\x00R\x06member\x12Q\n" +
-	"\x0fpolicy_settings\x18; \x01(\v2&.varve.event.v1.SnapshotPolicySettingsH\x00R\x0epolicySettingsB\b\n" +
-	"\x06record\"v\n" +
+	"\x0fpolicy_settings\x18; \x01(\v2&.varve.event.v1.SnapshotPolicySettingsH\x00R\x0epolicySettings\x12A\n" +
+	"\tassertion\x18< \x01(\v2!.varve.event.v1.SnapshotAssertionH\x00R\tassertionB\b\n" +
+	"\x06record\"_\n" +
+	"\x11SnapshotAssertion\x12.\n" +
+	"\x03set\x18\x01 \x01(\v2\x1c.varve.event.v1.AssertionSetR\x03set\x12\x1a\n" +
+	"\brevision\x18\x02 \x01(\x04R\brevision\"v\n" +
 	"\x16SnapshotPolicySettings\x12@\n" +
 	"\n" +
 	"configured\x18\x01 \x01(\v2 .varve.event.v1.PolicyConfiguredR\n" +
@@ -15680,8 +16066,8 @@ func file_log_eventpb_event_proto_rawDescGZIP() []byte {
 	return file_log_eventpb_event_proto_rawDescData
 }
 
-var file_log_eventpb_event_proto_enumTypes = make([]protoimpl.EnumInfo, 11)
-var file_log_eventpb_event_proto_msgTypes = make([]protoimpl.MessageInfo, 179)
+var file_log_eventpb_event_proto_enumTypes = make([]protoimpl.EnumInfo, 12)
+var file_log_eventpb_event_proto_msgTypes = make([]protoimpl.MessageInfo, 183)
 var file_log_eventpb_event_proto_goTypes = []any{
 	(Role)(0),                      // 0: varve.event.v1.Role
 	(PolicyKind)(0),                // 1: varve.event.v1.PolicyKind
@@ -15694,464 +16080,477 @@ var file_log_eventpb_event_proto_goTypes = []any{
 	(Rule_Action)(0),               // 8: varve.event.v1.Rule.Action
 	(HttpHeader_Mismatch)(0),       // 9: varve.event.v1.HttpHeader.Mismatch
 	(Requirement_Operator)(0),      // 10: varve.event.v1.Requirement.Operator
-	(*Event)(nil),                  // 11: varve.event.v1.Event
-	(*Actor)(nil),                  // 12: varve.event.v1.Actor
-	(*Scope)(nil),                  // 13: varve.event.v1.Scope
-	(*Origin)(nil),                 // 14: varve.event.v1.Origin
-	(*PolicyRef)(nil),              // 15: varve.event.v1.PolicyRef
-	(*PolicySet)(nil),              // 16: varve.event.v1.PolicySet
-	(*CidrGroup)(nil),              // 17: varve.event.v1.CidrGroup
-	(*PolicyDeleted)(nil),          // 18: varve.event.v1.PolicyDeleted
-	(*PolicySpec)(nil),             // 19: varve.event.v1.PolicySpec
-	(*Rule)(nil),                   // 20: varve.event.v1.Rule
-	(*Peer)(nil),                   // 21: varve.event.v1.Peer
-	(*CidrGroupPeer)(nil),          // 22: varve.event.v1.CidrGroupPeer
-	(*ServicePeer)(nil),            // 23: varve.event.v1.ServicePeer
-	(*FqdnSelector)(nil),           // 24: varve.event.v1.FqdnSelector
-	(*AwsGroup)(nil),               // 25: varve.event.v1.AwsGroup
-	(*FileGroup)(nil),              // 26: varve.event.v1.FileGroup
-	(*GroupLabel)(nil),             // 27: varve.event.v1.GroupLabel
-	(*Cidr)(nil),                   // 28: varve.event.v1.Cidr
-	(*Port)(nil),                   // 29: varve.event.v1.Port
-	(*DnsRules)(nil),               // 30: varve.event.v1.DnsRules
-	(*HttpRules)(nil),              // 31: varve.event.v1.HttpRules
-	(*HttpRule)(nil),               // 32: varve.event.v1.HttpRule
-	(*HttpHeader)(nil),             // 33: varve.event.v1.HttpHeader
-	(*Selector)(nil),               // 34: varve.event.v1.Selector
-	(*Requirement)(nil),            // 35: varve.event.v1.Requirement
-	(*NamespaceSet)(nil),           // 36: varve.event.v1.NamespaceSet
-	(*NamespaceDeleted)(nil),       // 37: varve.event.v1.NamespaceDeleted
-	(*EndpointRef)(nil),            // 38: varve.event.v1.EndpointRef
-	(*EndpointCreated)(nil),        // 39: varve.event.v1.EndpointCreated
-	(*HostPort)(nil),               // 40: varve.event.v1.HostPort
-	(*EndpointUpdated)(nil),        // 41: varve.event.v1.EndpointUpdated
-	(*EndpointDeleted)(nil),        // 42: varve.event.v1.EndpointDeleted
-	(*WorkloadSet)(nil),            // 43: varve.event.v1.WorkloadSet
-	(*WorkloadDeleted)(nil),        // 44: varve.event.v1.WorkloadDeleted
-	(*NamedPort)(nil),              // 45: varve.event.v1.NamedPort
-	(*NodeJoined)(nil),             // 46: varve.event.v1.NodeJoined
-	(*NodeUpdated)(nil),            // 47: varve.event.v1.NodeUpdated
-	(*NodeLeft)(nil),               // 48: varve.event.v1.NodeLeft
-	(*NodeLabelled)(nil),           // 49: varve.event.v1.NodeLabelled
-	(*NodeAssessed)(nil),           // 50: varve.event.v1.NodeAssessed
-	(*ServiceRef)(nil),             // 51: varve.event.v1.ServiceRef
-	(*ServiceSet)(nil),             // 52: varve.event.v1.ServiceSet
-	(*ServicePort)(nil),            // 53: varve.event.v1.ServicePort
-	(*HealthCheck)(nil),            // 54: varve.event.v1.HealthCheck
-	(*BackendsRef)(nil),            // 55: varve.event.v1.BackendsRef
-	(*ServiceDeleted)(nil),         // 56: varve.event.v1.ServiceDeleted
-	(*BackendsChanged)(nil),        // 57: varve.event.v1.BackendsChanged
-	(*BackendPorts)(nil),           // 58: varve.event.v1.BackendPorts
-	(*BackendPort)(nil),            // 59: varve.event.v1.BackendPort
-	(*Backend)(nil),                // 60: varve.event.v1.Backend
-	(*BackendsDeleted)(nil),        // 61: varve.event.v1.BackendsDeleted
-	(*BackendsChecked)(nil),        // 62: varve.event.v1.BackendsChecked
-	(*DnsChanged)(nil),             // 63: varve.event.v1.DnsChanged
-	(*DnsNames)(nil),               // 64: varve.event.v1.DnsNames
-	(*DnsName)(nil),                // 65: varve.event.v1.DnsName
-	(*DnsObserved)(nil),            // 66: varve.event.v1.DnsObserved
-	(*DnsAddress)(nil),             // 67: varve.event.v1.DnsAddress
-	(*DnsCollected)(nil),           // 68: varve.event.v1.DnsCollected
-	(*ClusterConnected)(nil),       // 69: varve.event.v1.ClusterConnected
-	(*ClusterDisconnected)(nil),    // 70: varve.event.v1.ClusterDisconnected
-	(*ClusterChanged)(nil),         // 71: varve.event.v1.ClusterChanged
-	(*ServiceExported)(nil),        // 72: varve.event.v1.ServiceExported
-	(*ServiceUnexported)(nil),      // 73: varve.event.v1.ServiceUnexported
-	(*ServiceExport)(nil),          // 74: varve.event.v1.ServiceExport
-	(*ClusterChecked)(nil),         // 75: varve.event.v1.ClusterChecked
-	(*RemoteNode)(nil),             // 76: varve.event.v1.RemoteNode
-	(*LabelSet)(nil),               // 77: varve.event.v1.LabelSet
-	(*RemoteEndpoint)(nil),         // 78: varve.event.v1.RemoteEndpoint
-	(*GroupChanged)(nil),           // 79: varve.event.v1.GroupChanged
-	(*GroupMember)(nil),            // 80: varve.event.v1.GroupMember
-	(*GroupForgotten)(nil),         // 81: varve.event.v1.GroupForgotten
-	(*NodeEncrypted)(nil),          // 82: varve.event.v1.NodeEncrypted
-	(*EncryptionScope)(nil),        // 83: varve.event.v1.EncryptionScope
-	(*ExemptPort)(nil),             // 84: varve.event.v1.ExemptPort
-	(*EncryptionKey)(nil),          // 85: varve.event.v1.EncryptionKey
-	(*ClusterReady)(nil),           // 86: varve.event.v1.ClusterReady
-	(*KeysRotated)(nil),            // 87: varve.event.v1.KeysRotated
-	(*Encryption)(nil),             // 88: varve.event.v1.Encryption
-	(*ClusterConfigured)(nil),      // 89: varve.event.v1.ClusterConfigured
-	(*PolicyConfigured)(nil),       // 90: varve.event.v1.PolicyConfigured
-	(*UpgradeFinished)(nil),        // 91: varve.event.v1.UpgradeFinished
-	(*CorrectionsEnabled)(nil),     // 92: varve.event.v1.CorrectionsEnabled
-	(*Corrections)(nil),            // 93: varve.event.v1.Corrections
-	(*Listed)(nil),                 // 94: varve.event.v1.Listed
-	(*ObjectEdit)(nil),             // 95: varve.event.v1.ObjectEdit
-	(*ObjectWrite)(nil),            // 96: varve.event.v1.ObjectWrite
-	(*Pool)(nil),                   // 97: varve.event.v1.Pool
-	(*NodeRangeAdded)(nil),         // 98: varve.event.v1.NodeRangeAdded
-	(*SnapshotStaged)(nil),         // 99: varve.event.v1.SnapshotStaged
-	(*ObjectsRestored)(nil),        // 100: varve.event.v1.ObjectsRestored
-	(*Applied)(nil),                // 101: varve.event.v1.Applied
-	(*Object)(nil),                 // 102: varve.event.v1.Object
-	(*ServiceObject)(nil),          // 103: varve.event.v1.ServiceObject
-	(*SnapshotRestored)(nil),       // 104: varve.event.v1.SnapshotRestored
-	(*SnapshotSource)(nil),         // 105: varve.event.v1.SnapshotSource
-	(*SnapshotAbandoned)(nil),      // 106: varve.event.v1.SnapshotAbandoned
-	(*BackupRestored)(nil),         // 107: varve.event.v1.BackupRestored
-	(*ClusterRecovered)(nil),       // 108: varve.event.v1.ClusterRecovered
-	(*Head)(nil),                   // 109: varve.event.v1.Head
-	(*SignedHead)(nil),             // 110: varve.event.v1.SignedHead
-	(*SessionOpened)(nil),          // 111: varve.event.v1.SessionOpened
-	(*CredentialIssued)(nil),       // 112: varve.event.v1.CredentialIssued
-	(*CredentialRevoked)(nil),      // 113: varve.event.v1.CredentialRevoked
-	(*CaRotated)(nil),              // 114: varve.event.v1.CaRotated
-	(*CaRetired)(nil),              // 115: varve.event.v1.CaRetired
-	(*TimeSetBack)(nil),            // 116: varve.event.v1.TimeSetBack
-	(*Note)(nil),                   // 117: varve.event.v1.Note
-	(*SnapshotHeader)(nil),         // 118: varve.event.v1.SnapshotHeader
-	(*SnapshotUpgrade)(nil),        // 119: varve.event.v1.SnapshotUpgrade
-	(*SnapshotForgotten)(nil),      // 120: varve.event.v1.SnapshotForgotten
-	(*SnapshotRotation)(nil),       // 121: varve.event.v1.SnapshotRotation
-	(*SnapshotRecovery)(nil),       // 122: varve.event.v1.SnapshotRecovery
-	(*SnapshotSetBack)(nil),        // 123: varve.event.v1.SnapshotSetBack
-	(*SnapshotCorrection)(nil),     // 124: varve.event.v1.SnapshotCorrection
-	(*SnapshotRecord)(nil),         // 125: varve.event.v1.SnapshotRecord
-	(*SnapshotPolicySettings)(nil), // 126: varve.event.v1.SnapshotPolicySettings
-	(*SnapshotMember)(nil),         // 127: varve.event.v1.SnapshotMember
-	(*SnapshotNamespace)(nil),      // 128: varve.event.v1.SnapshotNamespace
-	(*SnapshotNode)(nil),           // 129: varve.event.v1.SnapshotNode
-	(*SnapshotNodeKey)(nil),        // 130: varve.event.v1.SnapshotNodeKey
-	(*SnapshotIdentity)(nil),       // 131: varve.event.v1.SnapshotIdentity
-	(*SnapshotEndpoint)(nil),       // 132: varve.event.v1.SnapshotEndpoint
-	(*SnapshotName)(nil),           // 133: varve.event.v1.SnapshotName
-	(*SnapshotNameAddress)(nil),    // 134: varve.event.v1.SnapshotNameAddress
-	(*SnapshotPolicy)(nil),         // 135: varve.event.v1.SnapshotPolicy
-	(*SnapshotRequest)(nil),        // 136: varve.event.v1.SnapshotRequest
-	(*SnapshotSession)(nil),        // 137: varve.event.v1.SnapshotSession
-	(*SnapshotAnswer)(nil),         // 138: varve.event.v1.SnapshotAnswer
-	(*SnapshotNote)(nil),           // 139: varve.event.v1.SnapshotNote
-	(*SnapshotPart)(nil),           // 140: varve.event.v1.SnapshotPart
-	(*SnapshotRewind)(nil),         // 141: varve.event.v1.SnapshotRewind
-	(*SnapshotCredential)(nil),     // 142: varve.event.v1.SnapshotCredential
-	(*SnapshotWorkload)(nil),       // 143: varve.event.v1.SnapshotWorkload
-	(*SnapshotSettings)(nil),       // 144: varve.event.v1.SnapshotSettings
-	(*SnapshotService)(nil),        // 145: varve.event.v1.SnapshotService
-	(*SnapshotBackends)(nil),       // 146: varve.event.v1.SnapshotBackends
-	(*SnapshotBackend)(nil),        // 147: varve.event.v1.SnapshotBackend
-	(*SnapshotRemoteEndpoint)(nil), // 148: varve.event.v1.SnapshotRemoteEndpoint
-	(*SnapshotCluster)(nil),        // 149: varve.event.v1.SnapshotCluster
-	(*SnapshotExport)(nil),         // 150: varve.event.v1.SnapshotExport
-	(*ArchiveHeader)(nil),          // 151: varve.event.v1.ArchiveHeader
-	(*SnapshotGroup)(nil),          // 152: varve.event.v1.SnapshotGroup
-	(*EdgeRef)(nil),                // 153: varve.event.v1.EdgeRef
-	(*EdgeSet)(nil),                // 154: varve.event.v1.EdgeSet
-	(*EdgeDeleted)(nil),            // 155: varve.event.v1.EdgeDeleted
-	(*AddressPool)(nil),            // 156: varve.event.v1.AddressPool
-	(*AddressBlock)(nil),           // 157: varve.event.v1.AddressBlock
-	(*L2Policy)(nil),               // 158: varve.event.v1.L2Policy
-	(*BgpCluster)(nil),             // 159: varve.event.v1.BgpCluster
-	(*BgpInstance)(nil),            // 160: varve.event.v1.BgpInstance
-	(*BgpPeer)(nil),                // 161: varve.event.v1.BgpPeer
-	(*BgpPeerConfig)(nil),          // 162: varve.event.v1.BgpPeerConfig
-	(*BgpFamily)(nil),              // 163: varve.event.v1.BgpFamily
-	(*Bfd)(nil),                    // 164: varve.event.v1.Bfd
-	(*BgpAdvertisements)(nil),      // 165: varve.event.v1.BgpAdvertisements
-	(*BgpAdvertisement)(nil),       // 166: varve.event.v1.BgpAdvertisement
-	(*BgpCommunity)(nil),           // 167: varve.event.v1.BgpCommunity
-	(*BgpLargeCommunity)(nil),      // 168: varve.event.v1.BgpLargeCommunity
-	(*BgpOverride)(nil),            // 169: varve.event.v1.BgpOverride
-	(*BgpInstanceOverride)(nil),    // 170: varve.event.v1.BgpInstanceOverride
-	(*BgpPeerOverride)(nil),        // 171: varve.event.v1.BgpPeerOverride
-	(*AddressesMoved)(nil),         // 172: varve.event.v1.AddressesMoved
-	(*AddressMove)(nil),            // 173: varve.event.v1.AddressMove
-	(*Allocation)(nil),             // 174: varve.event.v1.Allocation
-	(*AllocatedAddress)(nil),       // 175: varve.event.v1.AllocatedAddress
-	(*SnapshotEdge)(nil),           // 176: varve.event.v1.SnapshotEdge
-	(*SnapshotCondition)(nil),      // 177: varve.event.v1.SnapshotCondition
-	(*SnapshotAnnouncer)(nil),      // 178: varve.event.v1.SnapshotAnnouncer
-	nil,                            // 179: varve.event.v1.NamespaceSet.LabelsEntry
-	nil,                            // 180: varve.event.v1.EndpointCreated.LabelsEntry
-	nil,                            // 181: varve.event.v1.EndpointUpdated.LabelsEntry
-	nil,                            // 182: varve.event.v1.WorkloadSet.LabelsEntry
-	nil,                            // 183: varve.event.v1.NodeJoined.LabelsEntry
-	nil,                            // 184: varve.event.v1.NodeLabelled.LabelsEntry
-	nil,                            // 185: varve.event.v1.ServiceSet.LabelsEntry
-	nil,                            // 186: varve.event.v1.ServiceSet.AnnotationsEntry
-	nil,                            // 187: varve.event.v1.ServiceSet.SelectorEntry
-	nil,                            // 188: varve.event.v1.SnapshotNode.OrchestratorLabelsEntry
-	nil,                            // 189: varve.event.v1.EdgeSet.LabelsEntry
+	(AssertionSet_Expect)(0),       // 11: varve.event.v1.AssertionSet.Expect
+	(*Event)(nil),                  // 12: varve.event.v1.Event
+	(*Actor)(nil),                  // 13: varve.event.v1.Actor
+	(*Scope)(nil),                  // 14: varve.event.v1.Scope
+	(*Origin)(nil),                 // 15: varve.event.v1.Origin
+	(*PolicyRef)(nil),              // 16: varve.event.v1.PolicyRef
+	(*PolicySet)(nil),              // 17: varve.event.v1.PolicySet
+	(*CidrGroup)(nil),              // 18: varve.event.v1.CidrGroup
+	(*PolicyDeleted)(nil),          // 19: varve.event.v1.PolicyDeleted
+	(*PolicySpec)(nil),             // 20: varve.event.v1.PolicySpec
+	(*Rule)(nil),                   // 21: varve.event.v1.Rule
+	(*Peer)(nil),                   // 22: varve.event.v1.Peer
+	(*CidrGroupPeer)(nil),          // 23: varve.event.v1.CidrGroupPeer
+	(*ServicePeer)(nil),            // 24: varve.event.v1.ServicePeer
+	(*FqdnSelector)(nil),           // 25: varve.event.v1.FqdnSelector
+	(*AwsGroup)(nil),               // 26: varve.event.v1.AwsGroup
+	(*FileGroup)(nil),              // 27: varve.event.v1.FileGroup
+	(*GroupLabel)(nil),             // 28: varve.event.v1.GroupLabel
+	(*Cidr)(nil),                   // 29: varve.event.v1.Cidr
+	(*Port)(nil),                   // 30: varve.event.v1.Port
+	(*DnsRules)(nil),               // 31: varve.event.v1.DnsRules
+	(*HttpRules)(nil),              // 32: varve.event.v1.HttpRules
+	(*HttpRule)(nil),               // 33: varve.event.v1.HttpRule
+	(*HttpHeader)(nil),             // 34: varve.event.v1.HttpHeader
+	(*Selector)(nil),               // 35: varve.event.v1.Selector
+	(*Requirement)(nil),            // 36: varve.event.v1.Requirement
+	(*NamespaceSet)(nil),           // 37: varve.event.v1.NamespaceSet
+	(*NamespaceDeleted)(nil),       // 38: varve.event.v1.NamespaceDeleted
+	(*EndpointRef)(nil),            // 39: varve.event.v1.EndpointRef
+	(*EndpointCreated)(nil),        // 40: varve.event.v1.EndpointCreated
+	(*HostPort)(nil),               // 41: varve.event.v1.HostPort
+	(*EndpointUpdated)(nil),        // 42: varve.event.v1.EndpointUpdated
+	(*EndpointDeleted)(nil),        // 43: varve.event.v1.EndpointDeleted
+	(*WorkloadSet)(nil),            // 44: varve.event.v1.WorkloadSet
+	(*WorkloadDeleted)(nil),        // 45: varve.event.v1.WorkloadDeleted
+	(*NamedPort)(nil),              // 46: varve.event.v1.NamedPort
+	(*NodeJoined)(nil),             // 47: varve.event.v1.NodeJoined
+	(*NodeUpdated)(nil),            // 48: varve.event.v1.NodeUpdated
+	(*NodeLeft)(nil),               // 49: varve.event.v1.NodeLeft
+	(*NodeLabelled)(nil),           // 50: varve.event.v1.NodeLabelled
+	(*NodeAssessed)(nil),           // 51: varve.event.v1.NodeAssessed
+	(*AssertionRef)(nil),           // 52: varve.event.v1.AssertionRef
+	(*AssertionSet)(nil),           // 53: varve.event.v1.AssertionSet
+	(*AssertionDeleted)(nil),       // 54: varve.event.v1.AssertionDeleted
+	(*ServiceRef)(nil),             // 55: varve.event.v1.ServiceRef
+	(*ServiceSet)(nil),             // 56: varve.event.v1.ServiceSet
+	(*ServicePort)(nil),            // 57: varve.event.v1.ServicePort
+	(*HealthCheck)(nil),            // 58: varve.event.v1.HealthCheck
+	(*BackendsRef)(nil),            // 59: varve.event.v1.BackendsRef
+	(*ServiceDeleted)(nil),         // 60: varve.event.v1.ServiceDeleted
+	(*BackendsChanged)(nil),        // 61: varve.event.v1.BackendsChanged
+	(*BackendPorts)(nil),           // 62: varve.event.v1.BackendPorts
+	(*BackendPort)(nil),            // 63: varve.event.v1.BackendPort
+	(*Backend)(nil),                // 64: varve.event.v1.Backend
+	(*BackendsDeleted)(nil),        // 65: varve.event.v1.BackendsDeleted
+	(*BackendsChecked)(nil),        // 66: varve.event.v1.BackendsChecked
+	(*DnsChanged)(nil),             // 67: varve.event.v1.DnsChanged
+	(*DnsNames)(nil),               // 68: varve.event.v1.DnsNames
+	(*DnsName)(nil),                // 69: varve.event.v1.DnsName
+	(*DnsObserved)(nil),            // 70: varve.event.v1.DnsObserved
+	(*DnsAddress)(nil),             // 71: varve.event.v1.DnsAddress
+	(*DnsCollected)(nil),           // 72: varve.event.v1.DnsCollected
+	(*ClusterConnected)(nil),       // 73: varve.event.v1.ClusterConnected
+	(*ClusterDisconnected)(nil),    // 74: varve.event.v1.ClusterDisconnected
+	(*ClusterChanged)(nil),         // 75: varve.event.v1.ClusterChanged
+	(*ServiceExported)(nil),        // 76: varve.event.v1.ServiceExported
+	(*ServiceUnexported)(nil),      // 77: varve.event.v1.ServiceUnexported
+	(*ServiceExport)(nil),          // 78: varve.event.v1.ServiceExport
+	(*ClusterChecked)(nil),         // 79: varve.event.v1.ClusterChecked
+	(*RemoteNode)(nil),             // 80: varve.event.v1.RemoteNode
+	(*LabelSet)(nil),               // 81: varve.event.v1.LabelSet
+	(*RemoteEndpoint)(nil),         // 82: varve.event.v1.RemoteEndpoint
+	(*GroupChanged)(nil),           // 83: varve.event.v1.GroupChanged
+	(*GroupMember)(nil),            // 84: varve.event.v1.GroupMember
+	(*GroupForgotten)(nil),         // 85: varve.event.v1.GroupForgotten
+	(*NodeEncrypted)(nil),          // 86: varve.event.v1.NodeEncrypted
+	(*EncryptionScope)(nil),        // 87: varve.event.v1.EncryptionScope
+	(*ExemptPort)(nil),             // 88: varve.event.v1.ExemptPort
+	(*EncryptionKey)(nil),          // 89: varve.event.v1.EncryptionKey
+	(*ClusterReady)(nil),           // 90: varve.event.v1.ClusterReady
+	(*KeysRotated)(nil),            // 91: varve.event.v1.KeysRotated
+	(*Encryption)(nil),             // 92: varve.event.v1.Encryption
+	(*ClusterConfigured)(nil),      // 93: varve.event.v1.ClusterConfigured
+	(*PolicyConfigured)(nil),       // 94: varve.event.v1.PolicyConfigured
+	(*UpgradeFinished)(nil),        // 95: varve.event.v1.UpgradeFinished
+	(*CorrectionsEnabled)(nil),     // 96: varve.event.v1.CorrectionsEnabled
+	(*Corrections)(nil),            // 97: varve.event.v1.Corrections
+	(*Listed)(nil),                 // 98: varve.event.v1.Listed
+	(*ObjectEdit)(nil),             // 99: varve.event.v1.ObjectEdit
+	(*ObjectWrite)(nil),            // 100: varve.event.v1.ObjectWrite
+	(*Pool)(nil),                   // 101: varve.event.v1.Pool
+	(*NodeRangeAdded)(nil),         // 102: varve.event.v1.NodeRangeAdded
+	(*SnapshotStaged)(nil),         // 103: varve.event.v1.SnapshotStaged
+	(*ObjectsRestored)(nil),        // 104: varve.event.v1.ObjectsRestored
+	(*Applied)(nil),                // 105: varve.event.v1.Applied
+	(*Object)(nil),                 // 106: varve.event.v1.Object
+	(*ServiceObject)(nil),          // 107: varve.event.v1.ServiceObject
+	(*SnapshotRestored)(nil),       // 108: varve.event.v1.SnapshotRestored
+	(*SnapshotSource)(nil),         // 109: varve.event.v1.SnapshotSource
+	(*SnapshotAbandoned)(nil),      // 110: varve.event.v1.SnapshotAbandoned
+	(*BackupRestored)(nil),         // 111: varve.event.v1.BackupRestored
+	(*ClusterRecovered)(nil),       // 112: varve.event.v1.ClusterRecovered
+	(*Head)(nil),                   // 113: varve.event.v1.Head
+	(*SignedHead)(nil),             // 114: varve.event.v1.SignedHead
+	(*SessionOpened)(nil),          // 115: varve.event.v1.SessionOpened
+	(*CredentialIssued)(nil),       // 116: varve.event.v1.CredentialIssued
+	(*CredentialRevoked)(nil),      // 117: varve.event.v1.CredentialRevoked
+	(*CaRotated)(nil),              // 118: varve.event.v1.CaRotated
+	(*CaRetired)(nil),              // 119: varve.event.v1.CaRetired
+	(*TimeSetBack)(nil),            // 120: varve.event.v1.TimeSetBack
+	(*Note)(nil),                   // 121: varve.event.v1.Note
+	(*SnapshotHeader)(nil),         // 122: varve.event.v1.SnapshotHeader
+	(*SnapshotUpgrade)(nil),        // 123: varve.event.v1.SnapshotUpgrade
+	(*SnapshotForgotten)(nil),      // 124: varve.event.v1.SnapshotForgotten
+	(*SnapshotRotation)(nil),       // 125: varve.event.v1.SnapshotRotation
+	(*SnapshotRecovery)(nil),       // 126: varve.event.v1.SnapshotRecovery
+	(*SnapshotSetBack)(nil),        // 127: varve.event.v1.SnapshotSetBack
+	(*SnapshotCorrection)(nil),     // 128: varve.event.v1.SnapshotCorrection
+	(*SnapshotRecord)(nil),         // 129: varve.event.v1.SnapshotRecord
+	(*SnapshotAssertion)(nil),      // 130: varve.event.v1.SnapshotAssertion
+	(*SnapshotPolicySettings)(nil), // 131: varve.event.v1.SnapshotPolicySettings
+	(*SnapshotMember)(nil),         // 132: varve.event.v1.SnapshotMember
+	(*SnapshotNamespace)(nil),      // 133: varve.event.v1.SnapshotNamespace
+	(*SnapshotNode)(nil),           // 134: varve.event.v1.SnapshotNode
+	(*SnapshotNodeKey)(nil),        // 135: varve.event.v1.SnapshotNodeKey
+	(*SnapshotIdentity)(nil),       // 136: varve.event.v1.SnapshotIdentity
+	(*SnapshotEndpoint)(nil),       // 137: varve.event.v1.SnapshotEndpoint
+	(*SnapshotName)(nil),           // 138: varve.event.v1.SnapshotName
+	(*SnapshotNameAddress)(nil),    // 139: varve.event.v1.SnapshotNameAddress
+	(*SnapshotPolicy)(nil),         // 140: varve.event.v1.SnapshotPolicy
+	(*SnapshotRequest)(nil),        // 141: varve.event.v1.SnapshotRequest
+	(*SnapshotSession)(nil),        // 142: varve.event.v1.SnapshotSession
+	(*SnapshotAnswer)(nil),         // 143: varve.event.v1.SnapshotAnswer
+	(*SnapshotNote)(nil),           // 144: varve.event.v1.SnapshotNote
+	(*SnapshotPart)(nil),           // 145: varve.event.v1.SnapshotPart
+	(*SnapshotRewind)(nil),         // 146: varve.event.v1.SnapshotRewind
+	(*SnapshotCredential)(nil),     // 147: varve.event.v1.SnapshotCredential
+	(*SnapshotWorkload)(nil),       // 148: varve.event.v1.SnapshotWorkload
+	(*SnapshotSettings)(nil),       // 149: varve.event.v1.SnapshotSettings
+	(*SnapshotService)(nil),        // 150: varve.event.v1.SnapshotService
+	(*SnapshotBackends)(nil),       // 151: varve.event.v1.SnapshotBackends
+	(*SnapshotBackend)(nil),        // 152: varve.event.v1.SnapshotBackend
+	(*SnapshotRemoteEndpoint)(nil), // 153: varve.event.v1.SnapshotRemoteEndpoint
+	(*SnapshotCluster)(nil),        // 154: varve.event.v1.SnapshotCluster
+	(*SnapshotExport)(nil),         // 155: varve.event.v1.SnapshotExport
+	(*ArchiveHeader)(nil),          // 156: varve.event.v1.ArchiveHeader
+	(*SnapshotGroup)(nil),          // 157: varve.event.v1.SnapshotGroup
+	(*EdgeRef)(nil),                // 158: varve.event.v1.EdgeRef
+	(*EdgeSet)(nil),                // 159: varve.event.v1.EdgeSet
+	(*EdgeDeleted)(nil),            // 160: varve.event.v1.EdgeDeleted
+	(*AddressPool)(nil),            // 161: varve.event.v1.AddressPool
+	(*AddressBlock)(nil),           // 162: varve.event.v1.AddressBlock
+	(*L2Policy)(nil),               // 163: varve.event.v1.L2Policy
+	(*BgpCluster)(nil),             // 164: varve.event.v1.BgpCluster
+	(*BgpInstance)(nil),            // 165: varve.event.v1.BgpInstance
+	(*BgpPeer)(nil),                // 166: varve.event.v1.BgpPeer
+	(*BgpPeerConfig)(nil),          // 167: varve.event.v1.BgpPeerConfig
+	(*BgpFamily)(nil),              // 168: varve.event.v1.BgpFamily
+	(*Bfd)(nil),                    // 169: varve.event.v1.Bfd
+	(*BgpAdvertisements)(nil),      // 170: varve.event.v1.BgpAdvertisements
+	(*BgpAdvertisement)(nil),       // 171: varve.event.v1.BgpAdvertisement
+	(*BgpCommunity)(nil),           // 172: varve.event.v1.BgpCommunity
+	(*BgpLargeCommunity)(nil),      // 173: varve.event.v1.BgpLargeCommunity
+	(*BgpOverride)(nil),            // 174: varve.event.v1.BgpOverride
+	(*BgpInstanceOverride)(nil),    // 175: varve.event.v1.BgpInstanceOverride
+	(*BgpPeerOverride)(nil),        // 176: varve.event.v1.BgpPeerOverride
+	(*AddressesMoved)(nil),         // 177: varve.event.v1.AddressesMoved
+	(*AddressMove)(nil),            // 178: varve.event.v1.AddressMove
+	(*Allocation)(nil),             // 179: varve.event.v1.Allocation
+	(*AllocatedAddress)(nil),       // 180: varve.event.v1.AllocatedAddress
+	(*SnapshotEdge)(nil),           // 181: varve.event.v1.SnapshotEdge
+	(*SnapshotCondition)(nil),      // 182: varve.event.v1.SnapshotCondition
+	(*SnapshotAnnouncer)(nil),      // 183: varve.event.v1.SnapshotAnnouncer
+	nil,                            // 184: varve.event.v1.NamespaceSet.LabelsEntry
+	nil,                            // 185: varve.event.v1.EndpointCreated.LabelsEntry
+	nil,                            // 186: varve.event.v1.EndpointUpdated.LabelsEntry
+	nil,                            // 187: varve.event.v1.WorkloadSet.LabelsEntry
+	nil,                            // 188: varve.event.v1.NodeJoined.LabelsEntry
+	nil,                            // 189: varve.event.v1.NodeLabelled.LabelsEntry
+	nil,                            // 190: varve.event.v1.ServiceSet.LabelsEntry
+	nil,                            // 191: varve.event.v1.ServiceSet.AnnotationsEntry
+	nil,                            // 192: varve.event.v1.ServiceSet.SelectorEntry
+	nil,                            // 193: varve.event.v1.SnapshotNode.OrchestratorLabelsEntry
+	nil,                            // 194: varve.event.v1.EdgeSet.LabelsEntry
 }
 var file_log_eventpb_event_proto_depIdxs = []int32{
-	12,  // 0: varve.event.v1.Event.actor:type_name -> varve.event.v1.Actor
-	14,  // 1: varve.event.v1.Event.origin:type_name -> varve.event.v1.Origin
-	94,  // 2: varve.event.v1.Event.listed:type_name -> varve.event.v1.Listed
-	95,  // 3: varve.event.v1.Event.edit:type_name -> varve.event.v1.ObjectEdit
-	16,  // 4: varve.event.v1.Event.policy_set:type_name -> varve.event.v1.PolicySet
-	18,  // 5: varve.event.v1.Event.policy_deleted:type_name -> varve.event.v1.PolicyDeleted
-	36,  // 6: varve.event.v1.Event.namespace_set:type_name -> varve.event.v1.NamespaceSet
-	37,  // 7: varve.event.v1.Event.namespace_deleted:type_name -> varve.event.v1.NamespaceDeleted
-	39,  // 8: varve.event.v1.Event.endpoint_created:type_name -> varve.event.v1.EndpointCreated
-	41,  // 9: varve.event.v1.Event.endpoint_updated:type_name -> varve.event.v1.EndpointUpdated
-	42,  // 10: varve.event.v1.Event.endpoint_deleted:type_name -> varve.event.v1.EndpointDeleted
-	43,  // 11: varve.event.v1.Event.workload_set:type_name -> varve.event.v1.WorkloadSet
-	44,  // 12: varve.event.v1.Event.workload_deleted:type_name -> varve.event.v1.WorkloadDeleted
-	46,  // 13: varve.event.v1.Event.node_joined:type_name -> varve.event.v1.NodeJoined
-	47,  // 14: varve.event.v1.Event.node_updated:type_name -> varve.event.v1.NodeUpdated
-	48,  // 15: varve.event.v1.Event.node_left:type_name -> varve.event.v1.NodeLeft
-	49,  // 16: varve.event.v1.Event.node_labelled:type_name -> varve.event.v1.NodeLabelled
-	50,  // 17: varve.event.v1.Event.node_assessed:type_name -> varve.event.v1.NodeAssessed
-	52,  // 18: varve.event.v1.Event.service_set:type_name -> varve.event.v1.ServiceSet
-	56,  // 19: varve.event.v1.Event.service_deleted:type_name -> varve.event.v1.ServiceDeleted
-	57,  // 20: varve.event.v1.Event.backends_changed:type_name -> varve.event.v1.BackendsChanged
-	61,  // 21: varve.event.v1.Event.backends_deleted:type_name -> varve.event.v1.BackendsDeleted
-	62,  // 22: varve.event.v1.Event.backends_checked:type_name -> varve.event.v1.BackendsChecked
-	66,  // 23: varve.event.v1.Event.dns_observed:type_name -> varve.event.v1.DnsObserved
-	68,  // 24: varve.event.v1.Event.dns_collected:type_name -> varve.event.v1.DnsCollected
-	63,  // 25: varve.event.v1.Event.dns_changed:type_name -> varve.event.v1.DnsChanged
-	69,  // 26: varve.event.v1.Event.cluster_connected:type_name -> varve.event.v1.ClusterConnected
-	70,  // 27: varve.event.v1.Event.cluster_disconnected:type_name -> varve.event.v1.ClusterDisconnected
-	71,  // 28: varve.event.v1.Event.cluster_changed:type_name -> varve.event.v1.ClusterChanged
-	75,  // 29: varve.event.v1.Event.cluster_checked:type_name -> varve.event.v1.ClusterChecked
-	72,  // 30: varve.event.v1.Event.service_exported:type_name -> varve.event.v1.ServiceExported
-	73,  // 31: varve.event.v1.Event.service_unexported:type_name -> varve.event.v1.ServiceUnexported
-	82,  // 32: varve.event.v1.Event.node_encrypted:type_name -> varve.event.v1.NodeEncrypted
-	87,  // 33: varve.event.v1.Event.keys_rotated:type_name -> varve.event.v1.KeysRotated
-	79,  // 34: varve.event.v1.Event.group_changed:type_name -> varve.event.v1.GroupChanged
-	81,  // 35: varve.event.v1.Event.group_forgotten:type_name -> varve.event.v1.GroupForgotten
-	154, // 36: varve.event.v1.Event.edge_set:type_name -> varve.event.v1.EdgeSet
-	155, // 37: varve.event.v1.Event.edge_deleted:type_name -> varve.event.v1.EdgeDeleted
-	172, // 38: varve.event.v1.Event.addresses_moved:type_name -> varve.event.v1.AddressesMoved
-	89,  // 39: varve.event.v1.Event.cluster_configured:type_name -> varve.event.v1.ClusterConfigured
-	98,  // 40: varve.event.v1.Event.node_range_added:type_name -> varve.event.v1.NodeRangeAdded
-	92,  // 41: varve.event.v1.Event.corrections_enabled:type_name -> varve.event.v1.CorrectionsEnabled
-	91,  // 42: varve.event.v1.Event.upgrade_finished:type_name -> varve.event.v1.UpgradeFinished
-	90,  // 43: varve.event.v1.Event.policy_configured:type_name -> varve.event.v1.PolicyConfigured
-	99,  // 44: varve.event.v1.Event.snapshot_staged:type_name -> varve.event.v1.SnapshotStaged
-	104, // 45: varve.event.v1.Event.snapshot_restored:type_name -> varve.event.v1.SnapshotRestored
-	106, // 46: varve.event.v1.Event.snapshot_abandoned:type_name -> varve.event.v1.SnapshotAbandoned
-	107, // 47: varve.event.v1.Event.backup_restored:type_name -> varve.event.v1.BackupRestored
-	108, // 48: varve.event.v1.Event.cluster_recovered:type_name -> varve.event.v1.ClusterRecovered
-	100, // 49: varve.event.v1.Event.objects_restored:type_name -> varve.event.v1.ObjectsRestored
-	111, // 50: varve.event.v1.Event.session_opened:type_name -> varve.event.v1.SessionOpened
-	117, // 51: varve.event.v1.Event.note:type_name -> varve.event.v1.Note
-	112, // 52: varve.event.v1.Event.credential_issued:type_name -> varve.event.v1.CredentialIssued
-	113, // 53: varve.event.v1.Event.credential_revoked:type_name -> varve.event.v1.CredentialRevoked
-	116, // 54: varve.event.v1.Event.time_set_back:type_name -> varve.event.v1.TimeSetBack
-	114, // 55: varve.event.v1.Event.ca_rotated:type_name -> varve.event.v1.CaRotated
-	115, // 56: varve.event.v1.Event.ca_retired:type_name -> varve.event.v1.CaRetired
-	0,   // 57: varve.event.v1.Actor.role:type_name -> varve.event.v1.Role
-	13,  // 58: varve.event.v1.Actor.scope:type_name -> varve.event.v1.Scope
-	1,   // 59: varve.event.v1.PolicyRef.kind:type_name -> varve.event.v1.PolicyKind
-	15,  // 60: varve.event.v1.PolicySet.ref:type_name -> varve.event.v1.PolicyRef
-	19,  // 61: varve.event.v1.PolicySet.specs:type_name -> varve.event.v1.PolicySpec
-	17,  // 62: varve.event.v1.PolicySet.cidr_group:type_name -> varve.event.v1.CidrGroup
-	27,  // 63: varve.event.v1.CidrGroup.labels:type_name -> varve.event.v1.GroupLabel
-	15,  // 64: varve.event.v1.PolicyDeleted.ref:type_name -> varve.event.v1.PolicyRef
-	34,  // 65: varve.event.v1.PolicySpec.subject:type_name -> varve.event.v1.Selector
-	20,  // 66: varve.event.v1.PolicySpec.ingress:type_name -> varve.event.v1.Rule
-	20,  // 67: varve.event.v1.PolicySpec.egress:type_name -> varve.event.v1.Rule
-	20,  // 68: varve.event.v1.PolicySpec.ingress_deny:type_name -> varve.event.v1.Rule
-	20,  // 69: varve.event.v1.PolicySpec.egress_deny:type_name -> varve.event.v1.Rule
-	2,   // 70: varve.event.v1.PolicySpec.tier:type_name -> varve.event.v1.Tier
-	21,  // 71: varve.event.v1.Rule.peers:type_name -> varve.event.v1.Peer
-	29,  // 72: varve.event.v1.Rule.ports:type_name -> varve.event.v1.Port
-	8,   // 73: varve.event.v1.Rule.action:type_name -> varve.event.v1.Rule.Action
-	34,  // 74: varve.event.v1.Peer.endpoints:type_name -> varve.event.v1.Selector
-	28,  // 75: varve.event.v1.Peer.cidr:type_name -> varve.event.v1.Cidr
-	24,  // 76: varve.event.v1.Peer.fqdn:type_name -> varve.event.v1.FqdnSelector
-	25,  // 77: varve.event.v1.Peer.aws_group:type_name -> varve.event.v1.AwsGroup
-	23,  // 78: varve.event.v1.Peer.service:type_name -> varve.event.v1.ServicePeer
-	26,  // 79: varve.event.v1.Peer.file_group:type_name -> varve.event.v1.FileGroup
-	22,  // 80: varve.event.v1.Peer.cidr_group:type_name -> varve.event.v1.CidrGroupPeer
-	34,  // 81: varve.event.v1.Peer.nodes:type_name -> varve.event.v1.Selector
-	34,  // 82: varve.event.v1.CidrGroupPeer.labels:type_name -> varve.event.v1.Selector
-	34,  // 83: varve.event.v1.ServicePeer.labels:type_name -> varve.event.v1.Selector
-	27,  // 84: varve.event.v1.AwsGroup.labels:type_name -> varve.event.v1.GroupLabel
-	30,  // 85: varve.event.v1.Port.dns:type_name -> varve.event.v1.DnsRules
-	31,  // 86: varve.event.v1.Port.http:type_name -> varve.event.v1.HttpRules
-	24,  // 87: varve.event.v1.DnsRules.names:type_name -> varve.event.v1.FqdnSelector
-	32,  // 88: varve.event.v1.HttpRules.rules:type_name -> varve.event.v1.HttpRule
-	33,  // 89: varve.event.v1.HttpRule.headers:type_name -> varve.event.v1.HttpHeader
-	9,   // 90: varve.event.v1.HttpHeader.mismatch:type_name -> varve.event.v1.HttpHeader.Mismatch
-	35,  // 91: varve.event.v1.Selector.requirements:type_name -> varve.event.v1.Requirement
-	10,  // 92: varve.event.v1.Requirement.operator:type_name -> varve.event.v1.Requirement.Operator
-	179, // 93: varve.event.v1.NamespaceSet.labels:type_name -> varve.event.v1.NamespaceSet.LabelsEntry
-	38,  // 94: varve.event.v1.EndpointCreated.ref:type_name -> varve.event.v1.EndpointRef
-	180, // 95: varve.event.v1.EndpointCreated.labels:type_name -> varve.event.v1.EndpointCreated.LabelsEntry
-	45,  // 96: varve.event.v1.EndpointCreated.named_ports:type_name -> varve.event.v1.NamedPort
-	3,   // 97: varve.event.v1.EndpointCreated.sock_ops:type_name -> varve.event.v1.SockOps
-	40,  // 98: varve.event.v1.EndpointCreated.host_ports:type_name -> varve.event.v1.HostPort
-	38,  // 99: varve.event.v1.EndpointUpdated.ref:type_name -> varve.event.v1.EndpointRef
-	181, // 100: varve.event.v1.EndpointUpdated.labels:type_name -> varve.event.v1.EndpointUpdated.LabelsEntry
-	45,  // 101: varve.event.v1.EndpointUpdated.named_ports:type_name -> varve.event.v1.NamedPort
-	3,   // 102: varve.event.v1.EndpointUpdated.sock_ops:type_name -> varve.event.v1.SockOps
-	38,  // 103: varve.event.v1.EndpointDeleted.ref:type_name -> varve.event.v1.EndpointRef
-	38,  // 104: varve.event.v1.WorkloadSet.ref:type_name -> varve.event.v1.EndpointRef
-	182, // 105: varve.event.v1.WorkloadSet.labels:type_name -> varve.event.v1.WorkloadSet.LabelsEntry
-	45,  // 106: varve.event.v1.WorkloadSet.named_ports:type_name -> varve.event.v1.NamedPort
-	38,  // 107: varve.event.v1.WorkloadDeleted.ref:type_name -> varve.event.v1.EndpointRef
-	183, // 108: varve.event.v1.NodeJoined.labels:type_name -> varve.event.v1.NodeJoined.LabelsEntry
-	93,  // 109: varve.event.v1.NodeJoined.corrections:type_name -> varve.event.v1.Corrections
-	184, // 110: varve.event.v1.NodeLabelled.labels:type_name -> varve.event.v1.NodeLabelled.LabelsEntry
-	51,  // 111: varve.event.v1.ServiceSet.ref:type_name -> varve.event.v1.ServiceRef
-	4,   // 112: varve.event.v1.ServiceSet.type:type_name -> varve.event.v1.ServiceType
-	185, // 113: varve.event.v1.ServiceSet.labels:type_name -> varve.event.v1.ServiceSet.LabelsEntry
-	186, // 114: varve.event.v1.ServiceSet.annotations:type_name -> varve.event.v1.ServiceSet.AnnotationsEntry
-	53,  // 115: varve.event.v1.ServiceSet.ports:type_name -> varve.event.v1.ServicePort
-	5,   // 116: varve.event.v1.ServiceSet.traffic_distribution:type_name -> varve.event.v1.TrafficDistribution
-	187, // 117: varve.event.v1.ServiceSet.selector:type_name -> varve.event.v1.ServiceSet.SelectorEntry
-	54,  // 118: varve.event.v1.ServiceSet.health_check:type_name -> varve.event.v1.HealthCheck
-	51,  // 119: varve.event.v1.ServiceDeleted.ref:type_name -> varve.event.v1.ServiceRef
-	55,  // 120: varve.event.v1.BackendsChanged.ref:type_name -> varve.event.v1.BackendsRef
-	58,  // 121: varve.event.v1.BackendsChanged.ports:type_name -> varve.event.v1.BackendPorts
-	60,  // 122: varve.event.v1.BackendsChanged.changed:type_name -> varve.event.v1.Backend
-	59,  // 123: varve.event.v1.BackendPorts.ports:type_name -> varve.event.v1.BackendPort
-	55,  // 124: varve.event.v1.BackendsDeleted.ref:type_name -> varve.event.v1.BackendsRef
-	51,  // 125: varve.event.v1.BackendsChecked.service:type_name -> varve.event.v1.ServiceRef
-	64,  // 126: varve.event.v1.DnsChanged.endpoints:type_name -> varve.event.v1.DnsNames
-	38,  // 127: varve.event.v1.DnsNames.ref:type_name -> varve.event.v1.EndpointRef
-	65,  // 128: varve.event.v1.DnsNames.names:type_name -> varve.event.v1.DnsName
-	38,  // 129: varve.event.v1.DnsObserved.ref:type_name -> varve.event.v1.EndpointRef
-	67,  // 130: varve.event.v1.DnsObserved.addresses:type_name -> varve.event.v1.DnsAddress
-	38,  // 131: varve.event.v1.DnsCollected.ref:type_name -> varve.event.v1.EndpointRef
-	76,  // 132: varve.event.v1.ClusterChanged.nodes:type_name -> varve.event.v1.RemoteNode
-	77,  // 133: varve.event.v1.ClusterChanged.identities:type_name -> varve.event.v1.LabelSet
-	78,  // 134: varve.event.v1.ClusterChanged.endpoints:type_name -> varve.event.v1.RemoteEndpoint
-	38,  // 135: varve.event.v1.ClusterChanged.endpoints_removed:type_name -> varve.event.v1.EndpointRef
-	57,  // 136: varve.event.v1.ClusterChanged.backends:type_name -> varve.event.v1.BackendsChanged
-	55,  // 137: varve.event.v1.ClusterChanged.backends_removed:type_name -> varve.event.v1.BackendsRef
-	74,  // 138: varve.event.v1.ClusterChanged.exports:type_name -> varve.event.v1.ServiceExport
-	51,  // 139: varve.event.v1.ClusterChanged.exports_removed:type_name -> varve.event.v1.ServiceRef
-	51,  // 140: varve.event.v1.ServiceExported.ref:type_name -> varve.event.v1.ServiceRef
-	51,  // 141: varve.event.v1.ServiceUnexported.ref:type_name -> varve.event.v1.ServiceRef
-	52,  // 142: varve.event.v1.ServiceExport.service:type_name -> varve.event.v1.ServiceSet
-	88,  // 143: varve.event.v1.RemoteNode.encryption:type_name -> varve.event.v1.Encryption
-	38,  // 144: varve.event.v1.RemoteEndpoint.ref:type_name -> varve.event.v1.EndpointRef
-	45,  // 145: varve.event.v1.RemoteEndpoint.named_ports:type_name -> varve.event.v1.NamedPort
-	21,  // 146: varve.event.v1.GroupChanged.group:type_name -> varve.event.v1.Peer
-	80,  // 147: varve.event.v1.GroupChanged.members:type_name -> varve.event.v1.GroupMember
-	85,  // 148: varve.event.v1.NodeEncrypted.keys:type_name -> varve.event.v1.EncryptionKey
-	86,  // 149: varve.event.v1.NodeEncrypted.clusters:type_name -> varve.event.v1.ClusterReady
-	83,  // 150: varve.event.v1.NodeEncrypted.scope:type_name -> varve.event.v1.EncryptionScope
-	84,  // 151: varve.event.v1.EncryptionScope.exempt:type_name -> varve.event.v1.ExemptPort
-	85,  // 152: varve.event.v1.Encryption.keys:type_name -> varve.event.v1.EncryptionKey
-	86,  // 153: varve.event.v1.Encryption.clusters:type_name -> varve.event.v1.ClusterReady
-	83,  // 154: varve.event.v1.Encryption.scope:type_name -> varve.event.v1.EncryptionScope
-	97,  // 155: varve.event.v1.ClusterConfigured.ipv4_pool:type_name -> varve.event.v1.Pool
-	97,  // 156: varve.event.v1.ClusterConfigured.ipv6_pool:type_name -> varve.event.v1.Pool
-	34,  // 157: varve.event.v1.PolicyConfigured.ingress:type_name -> varve.event.v1.Selector
-	93,  // 158: varve.event.v1.CorrectionsEnabled.corrections:type_name -> varve.event.v1.Corrections
-	96,  // 159: varve.event.v1.ObjectEdit.writes:type_name -> varve.event.v1.ObjectWrite
-	36,  // 160: varve.event.v1.SnapshotStaged.namespaces:type_name -> varve.event.v1.NamespaceSet
-	16,  // 161: varve.event.v1.SnapshotStaged.policies:type_name -> varve.event.v1.PolicySet
-	102, // 162: varve.event.v1.SnapshotStaged.objects:type_name -> varve.event.v1.Object
-	102, // 163: varve.event.v1.ObjectsRestored.objects:type_name -> varve.event.v1.Object
-	105, // 164: varve.event.v1.ObjectsRestored.source:type_name -> varve.event.v1.SnapshotSource
-	101, // 165: varve.event.v1.ObjectsRestored.applied:type_name -> varve.event.v1.Applied
-	36,  // 166: varve.event.v1.Object.namespace:type_name -> varve.event.v1.NamespaceSet
-	16,  // 167: varve.event.v1.Object.policy:type_name -> varve.event.v1.PolicySet
-	103, // 168: varve.event.v1.Object.service:type_name -> varve.event.v1.ServiceObject
-	57,  // 169: varve.event.v1.Object.backends:type_name -> varve.event.v1.BackendsChanged
-	72,  // 170: varve.event.v1.Object.export:type_name -> varve.event.v1.ServiceExported
-	154, // 171: varve.event.v1.Object.edge:type_name -> varve.event.v1.EdgeSet
-	89,  // 172: varve.event.v1.Object.settings:type_name -> varve.event.v1.ClusterConfigured
-	49,  // 173: varve.event.v1.Object.node_labels:type_name -> varve.event.v1.NodeLabelled
-	69,  // 174: varve.event.v1.Object.cluster:type_name -> varve.event.v1.ClusterConnected
-	52,  // 175: varve.event.v1.ServiceObject.set:type_name -> varve.event.v1.ServiceSet
-	174, // 176: varve.event.v1.ServiceObject.allocation:type_name -> varve.event.v1.Allocation
-	105, // 177: varve.event.v1.SnapshotRestored.source:type_name -> varve.event.v1.SnapshotSource
-	6,   // 178: varve.event.v1.CredentialIssued.kind:type_name -> varve.event.v1.CredentialKind
-	0,   // 179: varve.event.v1.CredentialIssued.role:type_name -> varve.event.v1.Role
-	13,  // 180: varve.event.v1.CredentialIssued.scope:type_name -> varve.event.v1.Scope
-	124, // 181: varve.event.v1.SnapshotHeader.corrections:type_name -> varve.event.v1.SnapshotCorrection
-	122, // 182: varve.event.v1.SnapshotHeader.recovery:type_name -> varve.event.v1.SnapshotRecovery
-	123, // 183: varve.event.v1.SnapshotHeader.set_backs:type_name -> varve.event.v1.SnapshotSetBack
-	121, // 184: varve.event.v1.SnapshotHeader.rotation:type_name -> varve.event.v1.SnapshotRotation
-	120, // 185: varve.event.v1.SnapshotHeader.forgotten:type_name -> varve.event.v1.SnapshotForgotten
-	119, // 186: varve.event.v1.SnapshotHeader.upgrade:type_name -> varve.event.v1.SnapshotUpgrade
-	91,  // 187: varve.event.v1.SnapshotUpgrade.finished:type_name -> varve.event.v1.UpgradeFinished
-	114, // 188: varve.event.v1.SnapshotRotation.rotated:type_name -> varve.event.v1.CaRotated
-	128, // 189: varve.event.v1.SnapshotRecord.namespace:type_name -> varve.event.v1.SnapshotNamespace
-	129, // 190: varve.event.v1.SnapshotRecord.node:type_name -> varve.event.v1.SnapshotNode
-	131, // 191: varve.event.v1.SnapshotRecord.identity:type_name -> varve.event.v1.SnapshotIdentity
-	132, // 192: varve.event.v1.SnapshotRecord.endpoint:type_name -> varve.event.v1.SnapshotEndpoint
-	135, // 193: varve.event.v1.SnapshotRecord.policy:type_name -> varve.event.v1.SnapshotPolicy
-	136, // 194: varve.event.v1.SnapshotRecord.request:type_name -> varve.event.v1.SnapshotRequest
-	133, // 195: varve.event.v1.SnapshotRecord.name:type_name -> varve.event.v1.SnapshotName
-	140, // 196: varve.event.v1.SnapshotRecord.part:type_name -> varve.event.v1.SnapshotPart
-	137, // 197: varve.event.v1.SnapshotRecord.session:type_name -> varve.event.v1.SnapshotSession
-	139, // 198: varve.event.v1.SnapshotRecord.note:type_name -> varve.event.v1.SnapshotNote
-	141, // 199: varve.event.v1.SnapshotRecord.rewind:type_name -> varve.event.v1.SnapshotRewind
-	142, // 200: varve.event.v1.SnapshotRecord.credential:type_name -> varve.event.v1.SnapshotCredential
-	144, // 201: varve.event.v1.SnapshotRecord.settings:type_name -> varve.event.v1.SnapshotSettings
-	145, // 202: varve.event.v1.SnapshotRecord.service:type_name -> varve.event.v1.SnapshotService
-	146, // 203: varve.event.v1.SnapshotRecord.backends:type_name -> varve.event.v1.SnapshotBackends
-	147, // 204: varve.event.v1.SnapshotRecord.backend:type_name -> varve.event.v1.SnapshotBackend
-	143, // 205: varve.event.v1.SnapshotRecord.workload:type_name -> varve.event.v1.SnapshotWorkload
-	148, // 206: varve.event.v1.SnapshotRecord.remote_endpoint:type_name -> varve.event.v1.SnapshotRemoteEndpoint
-	149, // 207: varve.event.v1.SnapshotRecord.cluster:type_name -> varve.event.v1.SnapshotCluster
-	150, // 208: varve.event.v1.SnapshotRecord.export:type_name -> varve.event.v1.SnapshotExport
-	152, // 209: varve.event.v1.SnapshotRecord.group:type_name -> varve.event.v1.SnapshotGroup
-	176, // 210: varve.event.v1.SnapshotRecord.edge:type_name -> varve.event.v1.SnapshotEdge
-	178, // 211: varve.event.v1.SnapshotRecord.announcer:type_name -> varve.event.v1.SnapshotAnnouncer
-	177, // 212: varve.event.v1.SnapshotRecord.condition:type_name -> varve.event.v1.SnapshotCondition
-	127, // 213: varve.event.v1.SnapshotRecord.member:type_name -> varve.event.v1.SnapshotMember
-	126, // 214: varve.event.v1.SnapshotRecord.policy_settings:type_name -> varve.event.v1.SnapshotPolicySettings
-	90,  // 215: varve.event.v1.SnapshotPolicySettings.configured:type_name -> varve.event.v1.PolicyConfigured
-	36,  // 216: varve.event.v1.SnapshotNamespace.set:type_name -> varve.event.v1.NamespaceSet
-	46,  // 217: varve.event.v1.SnapshotNode.joined:type_name -> varve.event.v1.NodeJoined
-	130, // 218: varve.event.v1.SnapshotNode.keys:type_name -> varve.event.v1.SnapshotNodeKey
-	188, // 219: varve.event.v1.SnapshotNode.orchestrator_labels:type_name -> varve.event.v1.SnapshotNode.OrchestratorLabelsEntry
-	88,  // 220: varve.event.v1.SnapshotNode.encryption:type_name -> varve.event.v1.Encryption
-	39,  // 221: varve.event.v1.SnapshotEndpoint.created:type_name -> varve.event.v1.EndpointCreated
-	38,  // 222: varve.event.v1.SnapshotName.ref:type_name -> varve.event.v1.EndpointRef
-	134, // 223: varve.event.v1.SnapshotName.addresses:type_name -> varve.event.v1.SnapshotNameAddress
-	16,  // 224: varve.event.v1.SnapshotPolicy.set:type_name -> varve.event.v1.PolicySet
-	138, // 225: varve.event.v1.SnapshotSession.answers:type_name -> varve.event.v1.SnapshotAnswer
-	99,  // 226: varve.event.v1.SnapshotPart.staged:type_name -> varve.event.v1.SnapshotStaged
-	112, // 227: varve.event.v1.SnapshotCredential.issued:type_name -> varve.event.v1.CredentialIssued
-	43,  // 228: varve.event.v1.SnapshotWorkload.set:type_name -> varve.event.v1.WorkloadSet
-	89,  // 229: varve.event.v1.SnapshotSettings.configured:type_name -> varve.event.v1.ClusterConfigured
-	52,  // 230: varve.event.v1.SnapshotService.set:type_name -> varve.event.v1.ServiceSet
-	174, // 231: varve.event.v1.SnapshotService.allocation:type_name -> varve.event.v1.Allocation
-	55,  // 232: varve.event.v1.SnapshotBackends.ref:type_name -> varve.event.v1.BackendsRef
-	58,  // 233: varve.event.v1.SnapshotBackends.ports:type_name -> varve.event.v1.BackendPorts
-	55,  // 234: varve.event.v1.SnapshotBackend.ref:type_name -> varve.event.v1.BackendsRef
-	60,  // 235: varve.event.v1.SnapshotBackend.backend:type_name -> varve.event.v1.Backend
-	58,  // 236: varve.event.v1.SnapshotBackend.ports:type_name -> varve.event.v1.BackendPorts
-	78,  // 237: varve.event.v1.SnapshotRemoteEndpoint.endpoint:type_name -> varve.event.v1.RemoteEndpoint
-	69,  // 238: varve.event.v1.SnapshotCluster.connected:type_name -> varve.event.v1.ClusterConnected
-	74,  // 239: varve.event.v1.SnapshotExport.export:type_name -> varve.event.v1.ServiceExport
-	79,  // 240: varve.event.v1.SnapshotGroup.group:type_name -> varve.event.v1.GroupChanged
-	7,   // 241: varve.event.v1.EdgeRef.kind:type_name -> varve.event.v1.EdgeKind
-	153, // 242: varve.event.v1.EdgeSet.ref:type_name -> varve.event.v1.EdgeRef
-	189, // 243: varve.event.v1.EdgeSet.labels:type_name -> varve.event.v1.EdgeSet.LabelsEntry
-	156, // 244: varve.event.v1.EdgeSet.pool:type_name -> varve.event.v1.AddressPool
-	158, // 245: varve.event.v1.EdgeSet.l2_policy:type_name -> varve.event.v1.L2Policy
-	159, // 246: varve.event.v1.EdgeSet.bgp_cluster:type_name -> varve.event.v1.BgpCluster
-	162, // 247: varve.event.v1.EdgeSet.bgp_peer_config:type_name -> varve.event.v1.BgpPeerConfig
-	165, // 248: varve.event.v1.EdgeSet.bgp_advertisements:type_name -> varve.event.v1.BgpAdvertisements
-	169, // 249: varve.event.v1.EdgeSet.bgp_override:type_name -> varve.event.v1.BgpOverride
-	153, // 250: varve.event.v1.EdgeDeleted.ref:type_name -> varve.event.v1.EdgeRef
-	157, // 251: varve.event.v1.AddressPool.blocks:type_name -> varve.event.v1.AddressBlock
-	34,  // 252: varve.event.v1.AddressPool.service_selector:type_name -> varve.event.v1.Selector
-	34,  // 253: varve.event.v1.L2Policy.service_selector:type_name -> varve.event.v1.Selector
-	34,  // 254: varve.event.v1.L2Policy.node_selector:type_name -> varve.event.v1.Selector
-	34,  // 255: varve.event.v1.BgpCluster.node_selector:type_name -> varve.event.v1.Selector
-	160, // 256: varve.event.v1.BgpCluster.instances:type_name -> varve.event.v1.BgpInstance
-	161, // 257: varve.event.v1.BgpInstance.peers:type_name -> varve.event.v1.BgpPeer
-	163, // 258: varve.event.v1.BgpPeerConfig.families:type_name -> varve.event.v1.BgpFamily
-	164, // 259: varve.event.v1.BgpPeerConfig.bfd:type_name -> varve.event.v1.Bfd
-	34,  // 260: varve.event.v1.BgpFamily.advertisements:type_name -> varve.event.v1.Selector
-	166, // 261: varve.event.v1.BgpAdvertisements.items:type_name -> varve.event.v1.BgpAdvertisement
-	34,  // 262: varve.event.v1.BgpAdvertisement.selector:type_name -> varve.event.v1.Selector
-	167, // 263: varve.event.v1.BgpAdvertisement.communities:type_name -> varve.event.v1.BgpCommunity
-	168, // 264: varve.event.v1.BgpAdvertisement.large_communities:type_name -> varve.event.v1.BgpLargeCommunity
-	170, // 265: varve.event.v1.BgpOverride.instances:type_name -> varve.event.v1.BgpInstanceOverride
-	171, // 266: varve.event.v1.BgpInstanceOverride.peers:type_name -> varve.event.v1.BgpPeerOverride
-	173, // 267: varve.event.v1.AddressesMoved.moves:type_name -> varve.event.v1.AddressMove
-	175, // 268: varve.event.v1.Allocation.pooled:type_name -> varve.event.v1.AllocatedAddress
-	175, // 269: varve.event.v1.Allocation.released:type_name -> varve.event.v1.AllocatedAddress
-	154, // 270: varve.event.v1.SnapshotEdge.set:type_name -> varve.event.v1.EdgeSet
-	50,  // 271: varve.event.v1.SnapshotCondition.assessed:type_name -> varve.event.v1.NodeAssessed
-	272, // [272:272] is the sub-list for method output_type
-	272, // [272:272] is the sub-list for method input_type
-	272, // [272:272] is the sub-list for extension type_name
-	272, // [272:272] is the sub-list for extension extendee
-	0,   // [0:272] is the sub-list for field type_name
+	13,  // 0: varve.event.v1.Event.actor:type_name -> varve.event.v1.Actor
+	15,  // 1: varve.event.v1.Event.origin:type_name -> varve.event.v1.Origin
+	98,  // 2: varve.event.v1.Event.listed:type_name -> varve.event.v1.Listed
+	99,  // 3: varve.event.v1.Event.edit:type_name -> varve.event.v1.ObjectEdit
+	17,  // 4: varve.event.v1.Event.policy_set:type_name -> varve.event.v1.PolicySet
+	19,  // 5: varve.event.v1.Event.policy_deleted:type_name -> varve.event.v1.PolicyDeleted
+	37,  // 6: varve.event.v1.Event.namespace_set:type_name -> varve.event.v1.NamespaceSet
+	38,  // 7: varve.event.v1.Event.namespace_deleted:type_name -> varve.event.v1.NamespaceDeleted
+	53,  // 8: varve.event.v1.Event.assertion_set:type_name -> varve.event.v1.AssertionSet
+	54,  // 9: varve.event.v1.Event.assertion_deleted:type_name -> varve.event.v1.AssertionDeleted
+	40,  // 10: varve.event.v1.Event.endpoint_created:type_name -> varve.event.v1.EndpointCreated
+	42,  // 11: varve.event.v1.Event.endpoint_updated:type_name -> varve.event.v1.EndpointUpdated
+	43,  // 12: varve.event.v1.Event.endpoint_deleted:type_name -> varve.event.v1.EndpointDeleted
+	44,  // 13: varve.event.v1.Event.workload_set:type_name -> varve.event.v1.WorkloadSet
+	45,  // 14: varve.event.v1.Event.workload_deleted:type_name -> varve.event.v1.WorkloadDeleted
+	47,  // 15: varve.event.v1.Event.node_joined:type_name -> varve.event.v1.NodeJoined
+	48,  // 16: varve.event.v1.Event.node_updated:type_name -> varve.event.v1.NodeUpdated
+	49,  // 17: varve.event.v1.Event.node_left:type_name -> varve.event.v1.NodeLeft
+	50,  // 18: varve.event.v1.Event.node_labelled:type_name -> varve.event.v1.NodeLabelled
+	51,  // 19: varve.event.v1.Event.node_assessed:type_name -> varve.event.v1.NodeAssessed
+	56,  // 20: varve.event.v1.Event.service_set:type_name -> varve.event.v1.ServiceSet
+	60,  // 21: varve.event.v1.Event.service_deleted:type_name -> varve.event.v1.ServiceDeleted
+	61,  // 22: varve.event.v1.Event.backends_changed:type_name -> varve.event.v1.BackendsChanged
+	65,  // 23: varve.event.v1.Event.backends_deleted:type_name -> varve.event.v1.BackendsDeleted
+	66,  // 24: varve.event.v1.Event.backends_checked:type_name -> varve.event.v1.BackendsChecked
+	70,  // 25: varve.event.v1.Event.dns_observed:type_name -> varve.event.v1.DnsObserved
+	72,  // 26: varve.event.v1.Event.dns_collected:type_name -> varve.event.v1.DnsCollected
+	67,  // 27: varve.event.v1.Event.dns_changed:type_name -> varve.event.v1.DnsChanged
+	73,  // 28: varve.event.v1.Event.cluster_connected:type_name -> varve.event.v1.ClusterConnected
+	74,  // 29: varve.event.v1.Event.cluster_disconnected:type_name -> varve.event.v1.ClusterDisconnected
+	75,  // 30: varve.event.v1.Event.cluster_changed:type_name -> varve.event.v1.ClusterChanged
+	79,  // 31: varve.event.v1.Event.cluster_checked:type_name -> varve.event.v1.ClusterChecked
+	76,  // 32: varve.event.v1.Event.service_exported:type_name -> varve.event.v1.ServiceExported
+	77,  // 33: varve.event.v1.Event.service_unexported:type_name -> varve.event.v1.ServiceUnexported
+	86,  // 34: varve.event.v1.Event.node_encrypted:type_name -> varve.event.v1.NodeEncrypted
+	91,  // 35: varve.event.v1.Event.keys_rotated:type_name -> varve.event.v1.KeysRotated
+	83,  // 36: varve.event.v1.Event.group_changed:type_name -> varve.event.v1.GroupChanged
+	85,  // 37: varve.event.v1.Event.group_forgotten:type_name -> varve.event.v1.GroupForgotten
+	159, // 38: varve.event.v1.Event.edge_set:type_name -> varve.event.v1.EdgeSet
+	160, // 39: varve.event.v1.Event.edge_deleted:type_name -> varve.event.v1.EdgeDeleted
+	177, // 40: varve.event.v1.Event.addresses_moved:type_name -> varve.event.v1.AddressesMoved
+	93,  // 41: varve.event.v1.Event.cluster_configured:type_name -> varve.event.v1.ClusterConfigured
+	102, // 42: varve.event.v1.Event.node_range_added:type_name -> varve.event.v1.NodeRangeAdded
+	96,  // 43: varve.event.v1.Event.corrections_enabled:type_name -> varve.event.v1.CorrectionsEnabled
+	95,  // 44: varve.event.v1.Event.upgrade_finished:type_name -> varve.event.v1.UpgradeFinished
+	94,  // 45: varve.event.v1.Event.policy_configured:type_name -> varve.event.v1.PolicyConfigured
+	103, // 46: varve.event.v1.Event.snapshot_staged:type_name -> varve.event.v1.SnapshotStaged
+	108, // 47: varve.event.v1.Event.snapshot_restored:type_name -> varve.event.v1.SnapshotRestored
+	110, // 48: varve.event.v1.Event.snapshot_abandoned:type_name -> varve.event.v1.SnapshotAbandoned
+	111, // 49: varve.event.v1.Event.backup_restored:type_name -> varve.event.v1.BackupRestored
+	112, // 50: varve.event.v1.Event.cluster_recovered:type_name -> varve.event.v1.ClusterRecovered
+	104, // 51: varve.event.v1.Event.objects_restored:type_name -> varve.event.v1.ObjectsRestored
+	115, // 52: varve.event.v1.Event.session_opened:type_name -> varve.event.v1.SessionOpened
+	121, // 53: varve.event.v1.Event.note:type_name -> varve.event.v1.Note
+	116, // 54: varve.event.v1.Event.credential_issued:type_name -> varve.event.v1.CredentialIssued
+	117, // 55: varve.event.v1.Event.credential_revoked:type_name -> varve.event.v1.CredentialRevoked
+	120, // 56: varve.event.v1.Event.time_set_back:type_name -> varve.event.v1.TimeSetBack
+	118, // 57: varve.event.v1.Event.ca_rotated:type_name -> varve.event.v1.CaRotated
+	119, // 58: varve.event.v1.Event.ca_retired:type_name -> varve.event.v1.CaRetired
+	0,   // 59: varve.event.v1.Actor.role:type_name -> varve.event.v1.Role
+	14,  // 60: varve.event.v1.Actor.scope:type_name -> varve.event.v1.Scope
+	1,   // 61: varve.event.v1.PolicyRef.kind:type_name -> varve.event.v1.PolicyKind
+	16,  // 62: varve.event.v1.PolicySet.ref:type_name -> varve.event.v1.PolicyRef
+	20,  // 63: varve.event.v1.PolicySet.specs:type_name -> varve.event.v1.PolicySpec
+	18,  // 64: varve.event.v1.PolicySet.cidr_group:type_name -> varve.event.v1.CidrGroup
+	28,  // 65: varve.event.v1.CidrGroup.labels:type_name -> varve.event.v1.GroupLabel
+	16,  // 66: varve.event.v1.PolicyDeleted.ref:type_name -> varve.event.v1.PolicyRef
+	35,  // 67: varve.event.v1.PolicySpec.subject:type_name -> varve.event.v1.Selector
+	21,  // 68: varve.event.v1.PolicySpec.ingress:type_name -> varve.event.v1.Rule
+	21,  // 69: varve.event.v1.PolicySpec.egress:type_name -> varve.event.v1.Rule
+	21,  // 70: varve.event.v1.PolicySpec.ingress_deny:type_name -> varve.event.v1.Rule
+	21,  // 71: varve.event.v1.PolicySpec.egress_deny:type_name -> varve.event.v1.Rule
+	2,   // 72: varve.event.v1.PolicySpec.tier:type_name -> varve.event.v1.Tier
+	22,  // 73: varve.event.v1.Rule.peers:type_name -> varve.event.v1.Peer
+	30,  // 74: varve.event.v1.Rule.ports:type_name -> varve.event.v1.Port
+	8,   // 75: varve.event.v1.Rule.action:type_name -> varve.event.v1.Rule.Action
+	35,  // 76: varve.event.v1.Peer.endpoints:type_name -> varve.event.v1.Selector
+	29,  // 77: varve.event.v1.Peer.cidr:type_name -> varve.event.v1.Cidr
+	25,  // 78: varve.event.v1.Peer.fqdn:type_name -> varve.event.v1.FqdnSelector
+	26,  // 79: varve.event.v1.Peer.aws_group:type_name -> varve.event.v1.AwsGroup
+	24,  // 80: varve.event.v1.Peer.service:type_name -> varve.event.v1.ServicePeer
+	27,  // 81: varve.event.v1.Peer.file_group:type_name -> varve.event.v1.FileGroup
+	23,  // 82: varve.event.v1.Peer.cidr_group:type_name -> varve.event.v1.CidrGroupPeer
+	35,  // 83: varve.event.v1.Peer.nodes:type_name -> varve.event.v1.Selector
+	35,  // 84: varve.event.v1.CidrGroupPeer.labels:type_name -> varve.event.v1.Selector
+	35,  // 85: varve.event.v1.ServicePeer.labels:type_name -> varve.event.v1.Selector
+	28,  // 86: varve.event.v1.AwsGroup.labels:type_name -> varve.event.v1.GroupLabel
+	31,  // 87: varve.event.v1.Port.dns:type_name -> varve.event.v1.DnsRules
+	32,  // 88: varve.event.v1.Port.http:type_name -> varve.event.v1.HttpRules
+	25,  // 89: varve.event.v1.DnsRules.names:type_name -> varve.event.v1.FqdnSelector
+	33,  // 90: varve.event.v1.HttpRules.rules:type_name -> varve.event.v1.HttpRule
+	34,  // 91: varve.event.v1.HttpRule.headers:type_name -> varve.event.v1.HttpHeader
+	9,   // 92: varve.event.v1.HttpHeader.mismatch:type_name -> varve.event.v1.HttpHeader.Mismatch
+	36,  // 93: varve.event.v1.Selector.requirements:type_name -> varve.event.v1.Requirement
+	10,  // 94: varve.event.v1.Requirement.operator:type_name -> varve.event.v1.Requirement.Operator
+	184, // 95: varve.event.v1.NamespaceSet.labels:type_name -> varve.event.v1.NamespaceSet.LabelsEntry
+	39,  // 96: varve.event.v1.EndpointCreated.ref:type_name -> varve.event.v1.EndpointRef
+	185, // 97: varve.event.v1.EndpointCreated.labels:type_name -> varve.event.v1.EndpointCreated.LabelsEntry
+	46,  // 98: varve.event.v1.EndpointCreated.named_ports:type_name -> varve.event.v1.NamedPort
+	3,   // 99: varve.event.v1.EndpointCreated.sock_ops:type_name -> varve.event.v1.SockOps
+	41,  // 100: varve.event.v1.EndpointCreated.host_ports:type_name -> varve.event.v1.HostPort
+	39,  // 101: varve.event.v1.EndpointUpdated.ref:type_name -> varve.event.v1.EndpointRef
+	186, // 102: varve.event.v1.EndpointUpdated.labels:type_name -> varve.event.v1.EndpointUpdated.LabelsEntry
+	46,  // 103: varve.event.v1.EndpointUpdated.named_ports:type_name -> varve.event.v1.NamedPort
+	3,   // 104: varve.event.v1.EndpointUpdated.sock_ops:type_name -> varve.event.v1.SockOps
+	39,  // 105: varve.event.v1.EndpointDeleted.ref:type_name -> varve.event.v1.EndpointRef
+	39,  // 106: varve.event.v1.WorkloadSet.ref:type_name -> varve.event.v1.EndpointRef
+	187, // 107: varve.event.v1.WorkloadSet.labels:type_name -> varve.event.v1.WorkloadSet.LabelsEntry
+	46,  // 108: varve.event.v1.WorkloadSet.named_ports:type_name -> varve.event.v1.NamedPort
+	39,  // 109: varve.event.v1.WorkloadDeleted.ref:type_name -> varve.event.v1.EndpointRef
+	188, // 110: varve.event.v1.NodeJoined.labels:type_name -> varve.event.v1.NodeJoined.LabelsEntry
+	97,  // 111: varve.event.v1.NodeJoined.corrections:type_name -> varve.event.v1.Corrections
+	189, // 112: varve.event.v1.NodeLabelled.labels:type_name -> varve.event.v1.NodeLabelled.LabelsEntry
+	52,  // 113: varve.event.v1.AssertionSet.ref:type_name -> varve.event.v1.AssertionRef
+	11,  // 114: varve.event.v1.AssertionSet.expect:type_name -> varve.event.v1.AssertionSet.Expect
+	52,  // 115: varve.event.v1.AssertionDeleted.ref:type_name -> varve.event.v1.AssertionRef
+	55,  // 116: varve.event.v1.ServiceSet.ref:type_name -> varve.event.v1.ServiceRef
+	4,   // 117: varve.event.v1.ServiceSet.type:type_name -> varve.event.v1.ServiceType
+	190, // 118: varve.event.v1.ServiceSet.labels:type_name -> varve.event.v1.ServiceSet.LabelsEntry
+	191, // 119: varve.event.v1.ServiceSet.annotations:type_name -> varve.event.v1.ServiceSet.AnnotationsEntry
+	57,  // 120: varve.event.v1.ServiceSet.ports:type_name -> varve.event.v1.ServicePort
+	5,   // 121: varve.event.v1.ServiceSet.traffic_distribution:type_name -> varve.event.v1.TrafficDistribution
+	192, // 122: varve.event.v1.ServiceSet.selector:type_name -> varve.event.v1.ServiceSet.SelectorEntry
+	58,  // 123: varve.event.v1.ServiceSet.health_check:type_name -> varve.event.v1.HealthCheck
+	55,  // 124: varve.event.v1.ServiceDeleted.ref:type_name -> varve.event.v1.ServiceRef
+	59,  // 125: varve.event.v1.BackendsChanged.ref:type_name -> varve.event.v1.BackendsRef
+	62,  // 126: varve.event.v1.BackendsChanged.ports:type_name -> varve.event.v1.BackendPorts
+	64,  // 127: varve.event.v1.BackendsChanged.changed:type_name -> varve.event.v1.Backend
+	63,  // 128: varve.event.v1.BackendPorts.ports:type_name -> varve.event.v1.BackendPort
+	59,  // 129: varve.event.v1.BackendsDeleted.ref:type_name -> varve.event.v1.BackendsRef
+	55,  // 130: varve.event.v1.BackendsChecked.service:type_name -> varve.event.v1.ServiceRef
+	68,  // 131: varve.event.v1.DnsChanged.endpoints:type_name -> varve.event.v1.DnsNames
+	39,  // 132: varve.event.v1.DnsNames.ref:type_name -> varve.event.v1.EndpointRef
+	69,  // 133: varve.event.v1.DnsNames.names:type_name -> varve.event.v1.DnsName
+	39,  // 134: varve.event.v1.DnsObserved.ref:type_name -> varve.event.v1.EndpointRef
+	71,  // 135: varve.event.v1.DnsObserved.addresses:type_name -> varve.event.v1.DnsAddress
+	39,  // 136: varve.event.v1.DnsCollected.ref:type_name -> varve.event.v1.EndpointRef
+	80,  // 137: varve.event.v1.ClusterChanged.nodes:type_name -> varve.event.v1.RemoteNode
+	81,  // 138: varve.event.v1.ClusterChanged.identities:type_name -> varve.event.v1.LabelSet
+	82,  // 139: varve.event.v1.ClusterChanged.endpoints:type_name -> varve.event.v1.RemoteEndpoint
+	39,  // 140: varve.event.v1.ClusterChanged.endpoints_removed:type_name -> varve.event.v1.EndpointRef
+	61,  // 141: varve.event.v1.ClusterChanged.backends:type_name -> varve.event.v1.BackendsChanged
+	59,  // 142: varve.event.v1.ClusterChanged.backends_removed:type_name -> varve.event.v1.BackendsRef
+	78,  // 143: varve.event.v1.ClusterChanged.exports:type_name -> varve.event.v1.ServiceExport
+	55,  // 144: varve.event.v1.ClusterChanged.exports_removed:type_name -> varve.event.v1.ServiceRef
+	55,  // 145: varve.event.v1.ServiceExported.ref:type_name -> varve.event.v1.ServiceRef
+	55,  // 146: varve.event.v1.ServiceUnexported.ref:type_name -> varve.event.v1.ServiceRef
+	56,  // 147: varve.event.v1.ServiceExport.service:type_name -> varve.event.v1.ServiceSet
+	92,  // 148: varve.event.v1.RemoteNode.encryption:type_name -> varve.event.v1.Encryption
+	39,  // 149: varve.event.v1.RemoteEndpoint.ref:type_name -> varve.event.v1.EndpointRef
+	46,  // 150: varve.event.v1.RemoteEndpoint.named_ports:type_name -> varve.event.v1.NamedPort
+	22,  // 151: varve.event.v1.GroupChanged.group:type_name -> varve.event.v1.Peer
+	84,  // 152: varve.event.v1.GroupChanged.members:type_name -> varve.event.v1.GroupMember
+	89,  // 153: varve.event.v1.NodeEncrypted.keys:type_name -> varve.event.v1.EncryptionKey
+	90,  // 154: varve.event.v1.NodeEncrypted.clusters:type_name -> varve.event.v1.ClusterReady
+	87,  // 155: varve.event.v1.NodeEncrypted.scope:type_name -> varve.event.v1.EncryptionScope
+	88,  // 156: varve.event.v1.EncryptionScope.exempt:type_name -> varve.event.v1.ExemptPort
+	89,  // 157: varve.event.v1.Encryption.keys:type_name -> varve.event.v1.EncryptionKey
+	90,  // 158: varve.event.v1.Encryption.clusters:type_name -> varve.event.v1.ClusterReady
+	87,  // 159: varve.event.v1.Encryption.scope:type_name -> varve.event.v1.EncryptionScope
+	101, // 160: varve.event.v1.ClusterConfigured.ipv4_pool:type_name -> varve.event.v1.Pool
+	101, // 161: varve.event.v1.ClusterConfigured.ipv6_pool:type_name -> varve.event.v1.Pool
+	35,  // 162: varve.event.v1.PolicyConfigured.ingress:type_name -> varve.event.v1.Selector
+	97,  // 163: varve.event.v1.CorrectionsEnabled.corrections:type_name -> varve.event.v1.Corrections
+	100, // 164: varve.event.v1.ObjectEdit.writes:type_name -> varve.event.v1.ObjectWrite
+	37,  // 165: varve.event.v1.SnapshotStaged.namespaces:type_name -> varve.event.v1.NamespaceSet
+	17,  // 166: varve.event.v1.SnapshotStaged.policies:type_name -> varve.event.v1.PolicySet
+	106, // 167: varve.event.v1.SnapshotStaged.objects:type_name -> varve.event.v1.Object
+	106, // 168: varve.event.v1.ObjectsRestored.objects:type_name -> varve.event.v1.Object
+	109, // 169: varve.event.v1.ObjectsRestored.source:type_name -> varve.event.v1.SnapshotSource
+	105, // 170: varve.event.v1.ObjectsRestored.applied:type_name -> varve.event.v1.Applied
+	37,  // 171: varve.event.v1.Object.namespace:type_name -> varve.event.v1.NamespaceSet
+	17,  // 172: varve.event.v1.Object.policy:type_name -> varve.event.v1.PolicySet
+	107, // 173: varve.event.v1.Object.service:type_name -> varve.event.v1.ServiceObject
+	61,  // 174: varve.event.v1.Object.backends:type_name -> varve.event.v1.BackendsChanged
+	76,  // 175: varve.event.v1.Object.export:type_name -> varve.event.v1.ServiceExported
+	159, // 176: varve.event.v1.Object.edge:type_name -> varve.event.v1.EdgeSet
+	93,  // 177: varve.event.v1.Object.settings:type_name -> varve.event.v1.ClusterConfigured
+	50,  // 178: varve.event.v1.Object.node_labels:type_name -> varve.event.v1.NodeLabelled
+	73,  // 179: varve.event.v1.Object.cluster:type_name -> varve.event.v1.ClusterConnected
+	53,  // 180: varve.event.v1.Object.assertion:type_name -> varve.event.v1.AssertionSet
+	56,  // 181: varve.event.v1.ServiceObject.set:type_name -> varve.event.v1.ServiceSet
+	179, // 182: varve.event.v1.ServiceObject.allocation:type_name -> varve.event.v1.Allocation
+	109, // 183: varve.event.v1.SnapshotRestored.source:type_name -> varve.event.v1.SnapshotSource
+	6,   // 184: varve.event.v1.CredentialIssued.kind:type_name -> varve.event.v1.CredentialKind
+	0,   // 185: varve.event.v1.CredentialIssued.role:type_name -> varve.event.v1.Role
+	14,  // 186: varve.event.v1.CredentialIssued.scope:type_name -> varve.event.v1.Scope
+	128, // 187: varve.event.v1.SnapshotHeader.corrections:type_name -> varve.event.v1.SnapshotCorrection
+	126, // 188: varve.event.v1.SnapshotHeader.recovery:type_name -> varve.event.v1.SnapshotRecovery
+	127, // 189: varve.event.v1.SnapshotHeader.set_backs:type_name -> varve.event.v1.SnapshotSetBack
+	125, // 190: varve.event.v1.SnapshotHeader.rotation:type_name -> varve.event.v1.SnapshotRotation
+	124, // 191: varve.event.v1.SnapshotHeader.forgotten:type_name -> varve.event.v1.SnapshotForgotten
+	123, // 192: varve.event.v1.SnapshotHeader.upgrade:type_name -> varve.event.v1.SnapshotUpgrade
+	95,  // 193: varve.event.v1.SnapshotUpgrade.finished:type_name -> varve.event.v1.UpgradeFinished
+	118, // 194: varve.event.v1.SnapshotRotation.rotated:type_name -> varve.event.v1.CaRotated
+	133, // 195: varve.event.v1.SnapshotRecord.namespace:type_name -> varve.event.v1.SnapshotNamespace
+	134, // 196: varve.event.v1.SnapshotRecord.node:type_name -> varve.event.v1.SnapshotNode
+	136, // 197: varve.event.v1.SnapshotRecord.identity:type_name -> varve.event.v1.SnapshotIdentity
+	137, // 198: varve.event.v1.SnapshotRecord.endpoint:type_name -> varve.event.v1.SnapshotEndpoint
+	140, // 199: varve.event.v1.SnapshotRecord.policy:type_name -> varve.event.v1.SnapshotPolicy
+	141, // 200: varve.event.v1.SnapshotRecord.request:type_name -> varve.event.v1.SnapshotRequest
+	138, // 201: varve.event.v1.SnapshotRecord.name:type_name -> varve.event.v1.SnapshotName
+	145, // 202: varve.event.v1.SnapshotRecord.part:type_name -> varve.event.v1.SnapshotPart
+	142, // 203: varve.event.v1.SnapshotRecord.session:type_name -> varve.event.v1.SnapshotSession
+	144, // 204: varve.event.v1.SnapshotRecord.note:type_name -> varve.event.v1.SnapshotNote
+	146, // 205: varve.event.v1.SnapshotRecord.rewind:type_name -> varve.event.v1.SnapshotRewind
+	147, // 206: varve.event.v1.SnapshotRecord.credential:type_name -> varve.event.v1.SnapshotCredential
+	149, // 207: varve.event.v1.SnapshotRecord.settings:type_name -> varve.event.v1.SnapshotSettings
+	150, // 208: varve.event.v1.SnapshotRecord.service:type_name -> varve.event.v1.SnapshotService
+	151, // 209: varve.event.v1.SnapshotRecord.backends:type_name -> varve.event.v1.SnapshotBackends
+	152, // 210: varve.event.v1.SnapshotRecord.backend:type_name -> varve.event.v1.SnapshotBackend
+	148, // 211: varve.event.v1.SnapshotRecord.workload:type_name -> varve.event.v1.SnapshotWorkload
+	153, // 212: varve.event.v1.SnapshotRecord.remote_endpoint:type_name -> varve.event.v1.SnapshotRemoteEndpoint
+	154, // 213: varve.event.v1.SnapshotRecord.cluster:type_name -> varve.event.v1.SnapshotCluster
+	155, // 214: varve.event.v1.SnapshotRecord.export:type_name -> varve.event.v1.SnapshotExport
+	157, // 215: varve.event.v1.SnapshotRecord.group:type_name -> varve.event.v1.SnapshotGroup
+	181, // 216: varve.event.v1.SnapshotRecord.edge:type_name -> varve.event.v1.SnapshotEdge
+	183, // 217: varve.event.v1.SnapshotRecord.announcer:type_name -> varve.event.v1.SnapshotAnnouncer
+	182, // 218: varve.event.v1.SnapshotRecord.condition:type_name -> varve.event.v1.SnapshotCondition
+	132, // 219: varve.event.v1.SnapshotRecord.member:type_name -> varve.event.v1.SnapshotMember
+	131, // 220: varve.event.v1.SnapshotRecord.policy_settings:type_name -> varve.event.v1.SnapshotPolicySettings
+	130, // 221: varve.event.v1.SnapshotRecord.assertion:type_name -> varve.event.v1.SnapshotAssertion
+	53,  // 222: varve.event.v1.SnapshotAssertion.set:type_name -> varve.event.v1.AssertionSet
+	94,  // 223: varve.event.v1.SnapshotPolicySettings.configured:type_name -> varve.event.v1.PolicyConfigured
+	37,  // 224: varve.event.v1.SnapshotNamespace.set:type_name -> varve.event.v1.NamespaceSet
+	47,  // 225: varve.event.v1.SnapshotNode.joined:type_name -> varve.event.v1.NodeJoined
+	135, // 226: varve.event.v1.SnapshotNode.keys:type_name -> varve.event.v1.SnapshotNodeKey
+	193, // 227: varve.event.v1.SnapshotNode.orchestrator_labels:type_name -> varve.event.v1.SnapshotNode.OrchestratorLabelsEntry
+	92,  // 228: varve.event.v1.SnapshotNode.encryption:type_name -> varve.event.v1.Encryption
+	40,  // 229: varve.event.v1.SnapshotEndpoint.created:type_name -> varve.event.v1.EndpointCreated
+	39,  // 230: varve.event.v1.SnapshotName.ref:type_name -> varve.event.v1.EndpointRef
+	139, // 231: varve.event.v1.SnapshotName.addresses:type_name -> varve.event.v1.SnapshotNameAddress
+	17,  // 232: varve.event.v1.SnapshotPolicy.set:type_name -> varve.event.v1.PolicySet
+	143, // 233: varve.event.v1.SnapshotSession.answers:type_name -> varve.event.v1.SnapshotAnswer
+	103, // 234: varve.event.v1.SnapshotPart.staged:type_name -> varve.event.v1.SnapshotStaged
+	116, // 235: varve.event.v1.SnapshotCredential.issued:type_name -> varve.event.v1.CredentialIssued
+	44,  // 236: varve.event.v1.SnapshotWorkload.set:type_name -> varve.event.v1.WorkloadSet
+	93,  // 237: varve.event.v1.SnapshotSettings.configured:type_name -> varve.event.v1.ClusterConfigured
+	56,  // 238: varve.event.v1.SnapshotService.set:type_name -> varve.event.v1.ServiceSet
+	179, // 239: varve.event.v1.SnapshotService.allocation:type_name -> varve.event.v1.Allocation
+	59,  // 240: varve.event.v1.SnapshotBackends.ref:type_name -> varve.event.v1.BackendsRef
+	62,  // 241: varve.event.v1.SnapshotBackends.ports:type_name -> varve.event.v1.BackendPorts
+	59,  // 242: varve.event.v1.SnapshotBackend.ref:type_name -> varve.event.v1.BackendsRef
+	64,  // 243: varve.event.v1.SnapshotBackend.backend:type_name -> varve.event.v1.Backend
+	62,  // 244: varve.event.v1.SnapshotBackend.ports:type_name -> varve.event.v1.BackendPorts
+	82,  // 245: varve.event.v1.SnapshotRemoteEndpoint.endpoint:type_name -> varve.event.v1.RemoteEndpoint
+	73,  // 246: varve.event.v1.SnapshotCluster.connected:type_name -> varve.event.v1.ClusterConnected
+	78,  // 247: varve.event.v1.SnapshotExport.export:type_name -> varve.event.v1.ServiceExport
+	83,  // 248: varve.event.v1.SnapshotGroup.group:type_name -> varve.event.v1.GroupChanged
+	7,   // 249: varve.event.v1.EdgeRef.kind:type_name -> varve.event.v1.EdgeKind
+	158, // 250: varve.event.v1.EdgeSet.ref:type_name -> varve.event.v1.EdgeRef
+	194, // 251: varve.event.v1.EdgeSet.labels:type_name -> varve.event.v1.EdgeSet.LabelsEntry
+	161, // 252: varve.event.v1.EdgeSet.pool:type_name -> varve.event.v1.AddressPool
+	163, // 253: varve.event.v1.EdgeSet.l2_policy:type_name -> varve.event.v1.L2Policy
+	164, // 254: varve.event.v1.EdgeSet.bgp_cluster:type_name -> varve.event.v1.BgpCluster
+	167, // 255: varve.event.v1.EdgeSet.bgp_peer_config:type_name -> varve.event.v1.BgpPeerConfig
+	170, // 256: varve.event.v1.EdgeSet.bgp_advertisements:type_name -> varve.event.v1.BgpAdvertisements
+	174, // 257: varve.event.v1.EdgeSet.bgp_override:type_name -> varve.event.v1.BgpOverride
+	158, // 258: varve.event.v1.EdgeDeleted.ref:type_name -> varve.event.v1.EdgeRef
+	162, // 259: varve.event.v1.AddressPool.blocks:type_name -> varve.event.v1.AddressBlock
+	35,  // 260: varve.event.v1.AddressPool.service_selector:type_name -> varve.event.v1.Selector
+	35,  // 261: varve.event.v1.L2Policy.service_selector:type_name -> varve.event.v1.Selector
+	35,  // 262: varve.event.v1.L2Policy.node_selector:type_name -> varve.event.v1.Selector
+	35,  // 263: varve.event.v1.BgpCluster.node_selector:type_name -> varve.event.v1.Selector
+	165, // 264: varve.event.v1.BgpCluster.instances:type_name -> varve.event.v1.BgpInstance
+	166, // 265: varve.event.v1.BgpInstance.peers:type_name -> varve.event.v1.BgpPeer
+	168, // 266: varve.event.v1.BgpPeerConfig.families:type_name -> varve.event.v1.BgpFamily
+	169, // 267: varve.event.v1.BgpPeerConfig.bfd:type_name -> varve.event.v1.Bfd
+	35,  // 268: varve.event.v1.BgpFamily.advertisements:type_name -> varve.event.v1.Selector
+	171, // 269: varve.event.v1.BgpAdvertisements.items:type_name -> varve.event.v1.BgpAdvertisement
+	35,  // 270: varve.event.v1.BgpAdvertisement.selector:type_name -> varve.event.v1.Selector
+	172, // 271: varve.event.v1.BgpAdvertisement.communities:type_name -> varve.event.v1.BgpCommunity
+	173, // 272: varve.event.v1.BgpAdvertisement.large_communities:type_name -> varve.event.v1.BgpLargeCommunity
+	175, // 273: varve.event.v1.BgpOverride.instances:type_name -> varve.event.v1.BgpInstanceOverride
+	176, // 274: varve.event.v1.BgpInstanceOverride.peers:type_name -> varve.event.v1.BgpPeerOverride
+	178, // 275: varve.event.v1.AddressesMoved.moves:type_name -> varve.event.v1.AddressMove
+	180, // 276: varve.event.v1.Allocation.pooled:type_name -> varve.event.v1.AllocatedAddress
+	180, // 277: varve.event.v1.Allocation.released:type_name -> varve.event.v1.AllocatedAddress
+	159, // 278: varve.event.v1.SnapshotEdge.set:type_name -> varve.event.v1.EdgeSet
+	51,  // 279: varve.event.v1.SnapshotCondition.assessed:type_name -> varve.event.v1.NodeAssessed
+	280, // [280:280] is the sub-list for method output_type
+	280, // [280:280] is the sub-list for method input_type
+	280, // [280:280] is the sub-list for extension type_name
+	280, // [280:280] is the sub-list for extension extendee
+	0,   // [0:280] is the sub-list for field type_name
 }
 
 func init() { file_log_eventpb_event_proto_init() }
@@ -16164,6 +16563,8 @@ func file_log_eventpb_event_proto_init() {
 		(*Event_PolicyDeleted)(nil),
 		(*Event_NamespaceSet)(nil),
 		(*Event_NamespaceDeleted)(nil),
+		(*Event_AssertionSet)(nil),
+		(*Event_AssertionDeleted)(nil),
 		(*Event_EndpointCreated)(nil),
 		(*Event_EndpointUpdated)(nil),
 		(*Event_EndpointDeleted)(nil),
@@ -16226,7 +16627,7 @@ func file_log_eventpb_event_proto_init() {
 		(*Peer_Nodes)(nil),
 		(*Peer_Network)(nil),
 	}
-	file_log_eventpb_event_proto_msgTypes[91].OneofWrappers = []any{
+	file_log_eventpb_event_proto_msgTypes[94].OneofWrappers = []any{
 		(*Object_Namespace)(nil),
 		(*Object_Policy)(nil),
 		(*Object_Service)(nil),
@@ -16236,8 +16637,9 @@ func file_log_eventpb_event_proto_init() {
 		(*Object_Settings)(nil),
 		(*Object_NodeLabels)(nil),
 		(*Object_Cluster)(nil),
+		(*Object_Assertion)(nil),
 	}
-	file_log_eventpb_event_proto_msgTypes[114].OneofWrappers = []any{
+	file_log_eventpb_event_proto_msgTypes[117].OneofWrappers = []any{
 		(*SnapshotRecord_Namespace)(nil),
 		(*SnapshotRecord_Node)(nil),
 		(*SnapshotRecord_Identity)(nil),
@@ -16264,15 +16666,16 @@ func file_log_eventpb_event_proto_init() {
 		(*SnapshotRecord_Condition)(nil),
 		(*SnapshotRecord_Member)(nil),
 		(*SnapshotRecord_PolicySettings)(nil),
+		(*SnapshotRecord_Assertion)(nil),
 	}
-	file_log_eventpb_event_proto_msgTypes[155].OneofWrappers = []any{}
+	file_log_eventpb_event_proto_msgTypes[159].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_log_eventpb_event_proto_rawDesc), len(file_log_eventpb_event_proto_rawDesc)),
-			NumEnums:      11,
-			NumMessages:   179,
+			NumEnums:      12,
+			NumMessages:   183,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -51,6 +51,7 @@ var calls = []call{
 	{"service export", "new", leader},
 	{"service spread", "", leader},
 	{"namespace apply", "old", leader},
+	{"assertion delete", "new", leader},
 
 	{"token create", "", voter},
 	{"token revoke", "NEW-TOKEN", leader},
@@ -105,7 +106,7 @@ var calls = []call{
 }
 
 // groups are the commands that only have subcommands.
-const groups = `audit, bgp, bpf, bpf backends, bpf class, bpf ct, bpf endpoint, bpf fqdn, bpf frontends, bpf ipcache, bpf l2_addresses,
+const groups = `assertion, audit, bgp, bpf, bpf backends, bpf class, bpf ct, bpf endpoint, bpf fqdn, bpf frontends, bpf ipcache, bpf l2_addresses,
 	bpf lb, bpf metrics, bpf nat, bpf policy, bpf short_ipv6, bpf snat_nodes, bpf source_ranges, bpf tunnels,
 	certificate, cluster, clustermesh, completion, context, encrypt, endpoint,
 	fqdn, fqdn cache, http, identity, log, migrate, monitoring, namespace, node, policy, service, service edge, snapshot, token,
@@ -113,7 +114,7 @@ const groups = `audit, bgp, bpf, bpf backends, bpf class, bpf ct, bpf endpoint, 
 
 // readers are the commands that ask an agent, and change nothing in the cluster.
 const readers = `audit at, audit bisect, audit diff, audit outages, audit provenance, audit reach, audit replay, audit verify,
-	audit why, bgp peers, bgp routes,
+	audit why, assertion check, bgp peers, bgp routes,
 	bpf backends list, bpf class list, bpf ct list, bpf endpoint list, bpf fqdn list, bpf frontends list,
 	bpf ipcache list, bpf l2_addresses list,
 	bpf lb list, bpf metrics list, bpf nat list, bpf policy list, bpf short_ipv6 list, bpf snat_nodes list,

@@ -1,13 +1,11 @@
 package blame
 
 import (
-	"errors"
 	"fmt"
 	"net/netip"
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"google.golang.org/protobuf/encoding/protojson"
 
@@ -40,16 +38,23 @@ func (c reachCluster) dial(want bool, from *testns.NS, to netip.AddrPort) {
 	testwait.True(c.t, fmt.Sprint("a connection that works: ", want), func() bool { return want == (httpGet(c.t.Context(), from, to) == nil) })
 }
 
-// reach runs the command, whatever it could not see.
-func (c reachCluster) reach(args ...string) *varvev1.ListReachResponse {
-	cmd := c.n1.NS.Command(c.t.Context(), binary, append([]string{"audit", "reach", "-o", "json"}, args...)...)
+// output runs `audit reach`, whatever it could not see.
+func (c reachCluster) output(args ...string) string {
+	cmd := c.n1.NS.Command(c.t.Context(), binary, append([]string{"audit", "reach"}, args...)...)
 	cmd.Env = []string{"VARVE_SOCKET=" + c.n1.Socket()}
+	var stderr strings.Builder
+	cmd.Stderr = &stderr
 	out, err := cmd.Output()
-	var r varvev1.ListReachResponse
-	if decoded := protojson.Unmarshal(out, &r); decoded != nil {
-		c.t.Fatal(args, errors.Join(err, decoded))
+	if len(out) == 0 {
+		c.t.Fatal(args, err, stderr.String())
 	}
-	return &r
+	return string(out)
+}
+
+func (c reachCluster) reach(args ...string) *varvev1.ListReachResponse {
+	r := new(varvev1.ListReachResponse)
+	c.Must(protojson.Unmarshal([]byte(c.output(append(args, "-o", "json")...)), r))
+	return r
 }
 
 func rowsFrom(r *varvev1.ListReachResponse, client string) []*varvev1.ReachRow {
@@ -110,7 +115,40 @@ func TestWhoCouldReachTheDatabase(t *testing.T) {
 	k.Prints(c.n1, "audit reach --to shop/db", "never", "root ("+closed+")", "changed policy shop/db", "4 rows from")
 	k.Prints(c.n1, "audit reach --from world --to shop/db --hops 3", "0.0.0.0/0 -> shop/web -> shop/db", "by node port 30080")
 	k.Prints(c.n1, "audit reach --to shop/dbb", "no pod has matched shop/dbb")
+	c.violate()
 	c.closeLate(tool)
+	c.compareDocuments()
+}
+
+// violate opens the database against an assertion, and runs the undo that varve offers.
+func (c reachCluster) violate() {
+	c.Varve(c.n1, "apply", c.File("assertion.yaml", `{apiVersion: varve.net/v1alpha1, kind: Assertion,
+  metadata: {name: db-clients, namespace: shop}, spec: {expect: only, from: [web, idle], to: db}}`))
+	c.Varve(c.n2, "assertion", "check")
+	cause := c.admit("web, idle, tool")
+	c.Prints(c.n2, "status", "violated: shop/db-clients (shop/tool -> shop/db)")
+	c.Prints(c.n1, "assertion check", "root ("+cause+")", "To end a violation of shop/db-clients: varve undo "+cause)
+	c.Varve(c.n1, "undo", cause, "--yes")
+	c.Varve(c.n1, "assertion", "check")
+	c.Prints(c.n1, "assertion check --since 1h", "1 assertion violated", "shop/tool")
+}
+
+// compareDocuments makes the auditor's document from the cluster, and from an export with the same head.
+func (c reachCluster) compareDocuments() {
+	head, file := c.File("head", c.Varve(c.n1, "log", "head")), c.File("log.varve", "")
+	status, err := c.n1.Status(c.Context())
+	c.Must(err)
+	c.Varve(c.n1, "log", "export", "-f", file, "--force")
+	for _, format := range []string{"html", "csv"} {
+		args := []string{"--from", "shop/tool", "--to", "shop/db", "--until", fmt.Sprint(status.Revision), "-o", format, "--witness", head}
+		live, archived := c.output(args...), c.output(append(args, "--log", file)...)
+		for _, want := range []string{"n2 confirmed it only at", "only web, idle may reach db", "could connect", "varvehead1", "sets policy"} {
+			if !strings.Contains(live, want) || !strings.Contains(archived, want) {
+				c.t.Errorf("a document lacks %q:\n%s\n%s", want, live, archived)
+			}
+		}
+		c.Varve(c.n1, "log", "verify", "--log", file, "--witness", c.File("document", live))
+	}
 }
 
 // closeLate closes a row while the server's node does not follow the log.
@@ -118,13 +156,12 @@ func (c reachCluster) closeLate(tool *testcluster.Container) {
 	opened := c.admit("web, idle, tool")
 	c.dial(true, tool.NS, c.db)
 	c.Must(c.n2.Pause(true))
-	began := time.Now()
 	c.admit("web, idle")
-	testwait.True(c.t, "the end of the usual delay", func() bool { return time.Since(began) > 3*time.Second })
+	c.Prints(c.n1, "audit reach --to shop/db --at now", "node n2 has not confirmed")
 	c.dial(true, tool.NS, c.db)
 	c.Must(c.n2.Pause(false))
 	c.dial(false, tool.NS, c.db)
-	c.Healthy(c.n2)
+	c.Prints(c.n1, "log read --stream note/varve/lag", "n2 no longer lags")
 	rows := rowsFrom(c.reach("--from", "shop/tool", "--to", "shop/db", "--since", opened), "shop/tool")
 	if len(rows) != 1 || len(rows[0].Late) != 1 || rows[0].Late[0].Node != "n2" {
 		c.t.Errorf("want one row that n2 has closed late: %v", rows)

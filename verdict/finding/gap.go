@@ -181,12 +181,26 @@ var (
 		return sentence("The log begins at %s, so it does not know what was open before.", c.time(g.TimeNS))
 	})
 	UnjudgedPeriod = gap("unjudged-period", func(g Gap, c Clock) string {
+		if g.TimeNS == g.UntilNS {
+			return sentence("At %s, varve cannot judge %s.", c.time(g.TimeNS), g.Detail)
+		}
 		return sentence("From %s to %s, varve cannot judge %s.", c.time(g.TimeNS), c.time(g.UntilNS), g.Detail)
 	})
 	ClosingUnknown = gap("closing-unknown", func(g Gap, c Clock) string {
 		return sentence("It is not known how soon node %s enforced the changes that closed rows from %s to %s.",
 			list(g.Nodes), c.time(g.TimeNS), c.time(g.UntilNS))
 	})
+	NoAssertion = gap("no-assertion",
+		explained("There is no assertion. `varve apply` stores their manifests, and a recorder takes --assertions"))
+	AssertionUnchecked = gap("assertion-unchecked", func(g Gap, c Clock) string {
+		var earlier clause
+		if g.Count > 0 {
+			earlier = ", and earlier"
+		}
+		return sentence("The assertion %s does not count as kept%s%s%s.",
+			g.Subject, maybe(" from %s to %s", c.time(g.TimeNS), c.time(g.UntilNS)), earlier, maybe(": %s", g.Detail))
+	})
+	Unsigned   = gap("unsigned", explained("No signed head covers the period. Give a newer one with --witness, or an earlier --until"))
 	UseUnknown = gap("use-unknown", explained("It is not known which rows were used"))
 )
 

@@ -2815,7 +2815,8 @@ type ReportRequest struct {
 	Vocabulary   string `protobuf:"bytes,11,opt,name=vocabulary,proto3" json:"vocabulary,omitempty"`
 	// How long its settings keep an upgrade unfinished, from the last node's upgrade. The largest value is "for ever".
 	UpgradeWaitNs    int64    `protobuf:"varint,12,opt,name=upgrade_wait_ns,json=upgradeWaitNs,proto3" json:"upgrade_wait_ns,omitempty"`
-	CertificateNames []string `protobuf:"bytes,13,rep,name=certificate_names,json=certificateNames,proto3" json:"certificate_names,omitempty"` // with public_key: further names and addresses. A node that never votes gets none
+	CertificateNames []string `protobuf:"bytes,13,rep,name=certificate_names,json=certificateNames,proto3" json:"certificate_names,omitempty"`  // with public_key: further names and addresses. A node that never votes gets none
+	EnforcedRevision uint64   `protobuf:"varint,14,opt,name=enforced_revision,json=enforcedRevision,proto3" json:"enforced_revision,omitempty"` // of the tables in its kernel
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
@@ -2939,6 +2940,13 @@ func (x *ReportRequest) GetCertificateNames() []string {
 		return x.CertificateNames
 	}
 	return nil
+}
+
+func (x *ReportRequest) GetEnforcedRevision() uint64 {
+	if x != nil {
+		return x.EnforcedRevision
+	}
+	return 0
 }
 
 type ReportResponse struct {
@@ -3534,7 +3542,7 @@ const file_api_varve_v1_cluster_proto_rawDesc = "" +
 	"\x04each\x18\x02 \x01(\bR\x04each\"V\n" +
 	"\x0eCommitResponse\x120\n" +
 	"\aresults\x18\x01 \x03(\v2\x16.varve.v1.AppendResultR\aresults\x12\x12\n" +
-	"\x04head\x18\x02 \x01(\x04R\x04head\"\xac\x03\n" +
+	"\x04head\x18\x02 \x01(\x04R\x04head\"\xd9\x03\n" +
 	"\rReportRequest\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\x12%\n" +
 	"\x0efirst_revision\x18\x02 \x01(\x04R\rfirstRevision\x12\x1a\n" +
@@ -3553,7 +3561,8 @@ const file_api_varve_v1_cluster_proto_rawDesc = "" +
 	"vocabulary\x18\v \x01(\tR\n" +
 	"vocabulary\x12&\n" +
 	"\x0fupgrade_wait_ns\x18\f \x01(\x03R\rupgradeWaitNs\x12+\n" +
-	"\x11certificate_names\x18\r \x03(\tR\x10certificateNames\"\x84\x03\n" +
+	"\x11certificate_names\x18\r \x03(\tR\x10certificateNames\x12+\n" +
+	"\x11enforced_revision\x18\x0e \x01(\x04R\x10enforcedRevision\"\x84\x03\n" +
 	"\x0eReportResponse\x12 \n" +
 	"\ftime_unix_ns\x18\x01 \x01(\x03R\n" +
 	"timeUnixNs\x12$\n" +

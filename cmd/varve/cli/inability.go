@@ -38,7 +38,7 @@ var inabilities = []inability{
 			"endpoint add, endpoint adopt, endpoint config, endpoint delete, endpoint label, endpoint release, policy apply, policy delete, " +
 			"service apply, service delete, service export, service spread, " +
 			"service edge delete, log append, log append note, log confirm-backup, log revert, " +
-			"cluster upgrade finish, apply, undo, guard",
+			"cluster upgrade finish, apply, undo, guard, assertion delete",
 	},
 	{
 		noAt:  actsHere,

@@ -34,6 +34,8 @@ var logCases = map[string]logCase{
 	"apply":                  {args: "POLICY", refuses: readOnly},
 	"diff":                   {args: "SERVICES", shows: "5 unchanged"},
 	"get":                    {shows: "guard"},
+	"assertion check":        {shows: "There is no assertion"},
+	"assertion delete":       {args: "db", refuses: readOnly},
 	"audit at":               {args: "now", shows: "guard"},
 	"audit bisect":           {args: "--from default/early --to 10.0.0.11 --port 80", shows: "guard"},
 	"audit diff":             {args: "1 now", shows: "guard"},

@@ -10,6 +10,10 @@ storage:
   size: 10Gi
   className: ""
 
+assertions:
+  # A ConfigMap in this namespace. Each of its keys has manifests of assertions. Empty: none.
+  configMap: ""
+
 hubble:
   # Hubble Relay, such as hubble-relay.kube-system:80 or tls://hubble-relay.kube-system:443. Empty: no flows.
   address: ""

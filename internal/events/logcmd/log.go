@@ -25,6 +25,7 @@ import (
 	"github.com/varve-net/varve/internal/kit/cli/report"
 	"github.com/varve-net/varve/internal/kit/cli/witnessflag"
 	"github.com/varve-net/varve/internal/kit/guardnote"
+	"github.com/varve-net/varve/internal/kit/lagnote"
 	"github.com/varve-net/varve/internal/subscription"
 	"github.com/varve-net/varve/internal/x/phrase"
 	"github.com/varve-net/varve/log"
@@ -241,7 +242,7 @@ func (p *recordPrinter) print(r *varvev1.Record) error {
 	if r.Outcome == varvev1.Outcome_OUTCOME_REJECTED {
 		line += reason + p.out.Colors.Bad.Sprint("rejected: ") + r.Reason
 	}
-	if text := guardnote.Sentence(log.Revision(r.Revision), r.Event); text != "" {
+	if text := guardnote.Sentence(log.Revision(r.Revision), r.Event) + lagnote.Sentence(r.Event); text != "" {
 		line += reason + human.Printable(text)
 	}
 	if p.withChanges {

@@ -137,6 +137,14 @@ func (n *Agent) Coordinates() bool {
 	return leads
 }
 
+// Enforced returns the revision of the tables in the kernel; 0 before the first ones, and in a recorder.
+func (n *Agent) Enforced() log.Revision {
+	if n.Loop == nil || n.Loop.Current() == nil {
+		return 0
+	}
+	return n.Loop.Current().Revision
+}
+
 // AppendsErr returns why the cluster takes no events of this node, or nil.
 func (n *Agent) AppendsErr() error { return cmp.Or(n.Reporter.Err(), n.Reporter.Refusal()) }
 

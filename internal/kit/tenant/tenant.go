@@ -56,7 +56,7 @@ func (l *Limit) OwnsStream(stream string, atNS int64) bool {
 		return err == nil && policy.KindNamespaced(ref.Kind) && l.Sees(ref.Namespace, atNS)
 	case "namespace":
 		return l.Sees(name, atNS)
-	case "endpoint", "service", "backends", "export", "dns":
+	case "endpoint", "service", "backends", "export", "dns", "assertion":
 		return l.Owns(name, atNS)
 	}
 	return false

@@ -30,7 +30,8 @@ type connectionRequest interface {
 func failure(l *tenant.Limit, req any, err error) error {
 	code, text := connect.CodeOf(err), apierr.Message(err)
 	ownFrom, ownTo := false, false
-	if ends, ok := req.(connectionRequest); ok {
+	_, isReach := req.(*varvev1.ListReachRequest) // its handler refuses foreign ends
+	if ends, ok := req.(connectionRequest); ok && !isReach {
 		ownFrom, ownTo = present(l).mayOwn(ends.GetFrom()), present(l).mayOwn(ends.GetTo())
 		if code == connect.CodeNotFound && !ownFrom && !ownTo {
 			return errForeign(l)

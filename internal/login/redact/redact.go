@@ -29,17 +29,19 @@ type filter struct {
 }
 
 var filters = map[string]filter{
-	varvev1connect.AgentServiceStatusProcedure:     typed(plainStatus, statusReply),
-	varvev1connect.AgentServiceOpenPageProcedure:   typed(unchanged, pageReply),
-	varvev1connect.AuditServiceWhyProcedure:        typed(checkWhy, whyReply),
-	varvev1connect.AuditServiceReplayProcedure:     typed(checkReplay, replayReply),
-	varvev1connect.OutageServiceListProcedure:      typed(unchanged, outagesReply),
-	varvev1connect.WhatIfServiceReplayProcedure:    typed(checkReplay, replayUpdate),
-	varvev1connect.FlowServiceObserveProcedure:     typed(narrowObserve, observeReply),
-	varvev1connect.TrafficServiceTimelineProcedure: typed(narrowTimeline, timelineReply),
-	varvev1connect.TrafficServiceMapProcedure:      typed(unchanged, mapReply),
-	varvev1connect.TrafficServiceExplainProcedure:  typed(checkExplain, explainReply),
-	varvev1connect.WorkloadServiceGetProcedure:     typed(checkWorkload, workloadReply),
+	varvev1connect.AgentServiceStatusProcedure:          typed(plainStatus, statusReply),
+	varvev1connect.AgentServiceOpenPageProcedure:        typed(unchanged, pageReply),
+	varvev1connect.AuditServiceWhyProcedure:             typed(checkWhy, whyReply),
+	varvev1connect.AuditServiceReplayProcedure:          typed(checkReplay, replayReply),
+	varvev1connect.OutageServiceListProcedure:           typed(unchanged, outagesReply),
+	varvev1connect.WhatIfServiceReplayProcedure:         typed(checkReplay, replayUpdate),
+	varvev1connect.FlowServiceObserveProcedure:          typed(narrowObserve, observeReply),
+	varvev1connect.TrafficServiceTimelineProcedure:      typed(narrowTimeline, timelineReply),
+	varvev1connect.TrafficServiceMapProcedure:           typed(unchanged, mapReply),
+	varvev1connect.TrafficServiceExplainProcedure:       typed(checkExplain, explainReply),
+	varvev1connect.ReachServiceListProcedure:            typed(unchanged, reachReply),
+	varvev1connect.ReachServiceCheckAssertionsProcedure: typed(unchanged, assertionsReply),
+	varvev1connect.WorkloadServiceGetProcedure:          typed(checkWorkload, workloadReply),
 }
 
 // typed makes a filter from functions for the messages of its call.
@@ -68,7 +70,7 @@ func RefuseOthers(next http.Handler) http.Handler {
 			return
 		}
 		err := access.Denied("you see only %s, so you may not call %s; "+
-			"you may use `audit outages`, `audit why`, `observe`, `audit replay` and `ui`",
+			"you may use `audit outages`, `audit why`, `observe`, `audit replay`, `audit reach`, `assertion check` and `ui`",
 			l, path.Base(r.URL.Path))
 		_ = writer.Write(w, r, err) // the client is gone
 	})

@@ -56,7 +56,7 @@ func (s sight) checkFiles(apply *varvev1.ApplyObjectsRequest) error {
 			return s.errForeignObject(o.Policy.Ref.String())
 		}
 		namespace := cmp.Or(o.GetNamespace().GetName(), o.GetService().GetSet().GetRef().GetNamespace(), o.GetBackends().GetRef().GetNamespace(),
-			o.GetExport().GetRef().GetNamespace())
+			o.GetExport().GetRef().GetNamespace(), o.GetAssertion().GetRef().GetNamespace())
 		if o.Policy == nil && (namespace == "" || !s.limit.Sees(namespace, s.atNS)) {
 			return s.errForeignObject(stream)
 		}

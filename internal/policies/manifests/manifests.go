@@ -43,6 +43,9 @@ type Side struct {
 	relabelledNodes map[string]*fsm.Node
 	services        map[string]*eventpb.ServiceSet
 	backends        map[string]*eventpb.BackendsChanged
+	// wholeServices have all fields, for assertions. One that varve cannot read is nil.
+	wholeServices map[string]*eventpb.ServiceSet
+	assertions    map[string]*eventpb.AssertionSet
 	// opaque has the names of objects whose effect is not known in full, by their content.
 	opaque     map[string]string
 	stray      bool          // it is a root that is not known to be deployed
@@ -62,7 +65,7 @@ func newSide(options Options) *Side {
 		options: options, policies: map[policy.Ref]*policy.Policy{}, workloads: map[workloadKey]*workload{},
 		namespaces: map[string]map[string]string{}, nodes: map[string]map[string]string{}, services: map[string]*eventpb.ServiceSet{},
 		backends: map[string]*eventpb.BackendsChanged{}, opaque: map[string]string{}, places: map[string][]place{}, names: map[string]bool{},
-		relabelledNodes: map[string]*fsm.Node{},
+		relabelledNodes: map[string]*fsm.Node{}, wholeServices: map[string]*eventpb.ServiceSet{}, assertions: map[string]*eventpb.AssertionSet{},
 	}
 }
 
@@ -85,6 +88,8 @@ func (s *Side) add(file string, o input.Object) (err error) {
 		err = s.addNamespace(file, o)
 	case core && o.Kind == "Node":
 		err = s.addNode(file, o)
+	case o.Class == input.Other && hasAssertions(o):
+		return s.addAssertions(file, o)
 	case o.Class == input.Other:
 		s.addMaker(o)
 		s.passed.Add(o, input.Policy)
@@ -214,7 +219,8 @@ func (s *Side) addService(file string, o input.Object) (err error) {
 		if err == nil {
 			set.Selector, err = stringMap(input.Field(input.Field(o.Node, "spec"), "selector"))
 		}
-		claim(func(s *Side) { s.services[key] = set })
+		whole := wholeService(file, o)
+		claim(func(s *Side) { s.services[key], s.wholeServices[key] = set, whole })
 		return err
 	}
 	var parsed service.Manifests

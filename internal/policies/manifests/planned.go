@@ -42,6 +42,9 @@ func (s *Side) addObject(o *eventpb.Object) error {
 	case *eventpb.Object_Service:
 		ref := v.Service.GetSet().GetRef()
 		s.services[ref.GetNamespace()+"/"+ref.GetName()] = v.Service.Set
+		s.wholeServices[ref.GetNamespace()+"/"+ref.GetName()] = v.Service.Set
+	case *eventpb.Object_Assertion:
+		s.assertions[assertionName(v.Assertion)] = v.Assertion
 	case *eventpb.Object_Backends:
 		s.backends[v.Backends.GetRef().GetNamespace()+"/"+v.Backends.GetRef().GetName()] = v.Backends
 	}

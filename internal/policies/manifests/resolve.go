@@ -12,7 +12,6 @@ import (
 
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/policies/policydiff"
-	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/policy"
 	"github.com/varve-net/varve/verdict/finding"
@@ -153,23 +152,9 @@ func resolveRule(r *policy.Rule, side int, members map[string][]policy.Peer, dif
 
 // viewOf returns a state with the services and groups of a side, and no other policy.
 func (c *Change) viewOf(side int) fsm.View {
-	state, revision := c.base.Excerpt(nil, func(policy.Ref) bool { return false }), c.base.Revision()
-	apply := func(e *eventpb.Event) (err error) {
-		e.Actor, e.Origin = &eventpb.Actor{Role: eventpb.Role_ROLE_ADMIN, Name: "policy diff"}, &eventpb.Origin{Cluster: c.Cluster}
-		e.Stream, err = log.StreamOf(e)
-		if err != nil {
-			return err
-		}
-		revision++
-		r := &log.Record{Revision: revision, Outcome: log.OutcomeApplied}
-		r.Event, err = log.Marshal(e)
-		if err != nil {
-			return err
-		}
-		return state.Fold(r)
-	}
+	state := c.base.Excerpt(nil, func(policy.Ref) bool { return false })
 	try := func(name string, e *eventpb.Event) {
-		if err := apply(e); err != nil {
+		if err := fold(state, "", e); err != nil {
 			c.Warnings = append(c.Warnings, fmt.Sprintf("service %s is left out: %v", name, err))
 		}
 	}

@@ -189,7 +189,7 @@ func (s *Source) add(p gitops.Part) (problems []error) {
 			g.Target.Namespace = o.Namespace
 			g.noPolicy = o.Class != input.Policy
 			g.Digest = gitops.Canonical(o.Node, false)
-			if o.Class == input.Policy {
+			if o.Class == input.Policy || hasAssertions(o) {
 				g.invalid = err
 			}
 		}
@@ -202,7 +202,7 @@ func (s *Source) add(p gitops.Part) (problems []error) {
 	return problems
 }
 
-// NewlyInvalid returns the mistakes in the policies that only the new side has.
+// NewlyInvalid returns the mistakes in the policies and assertions that only the new side has.
 func NewlyInvalid(sources [2]*Source) error {
 	var errs []error
 	for _, g := range sources[1].gaps {

@@ -54,7 +54,8 @@ It also names the objects that are in no set, such as a policy that was added by
 With --prune, they count as a difference.
 
 Exit codes, as for kubectl diff: 0 nothing differs, 1 something does, 2 the apply would be
-refused, 3 the cluster cannot be asked, 4 nothing differs, but the node may lack changes.`,
+refused, 3 the cluster cannot be asked, 4 nothing differs, but the node may lack changes,
+5 the apply would violate an assertion.`,
 		Example: `
   varve diff cluster/
   varve diff --prune cluster/ -o markdown
@@ -71,6 +72,9 @@ refused, 3 the cluster cannot be asked, 4 nothing differs, but the node may lack
 			if err != nil {
 				message, code := exit.Explain(cmd.Context(), err)
 				return &exit.Error{Code: max(code, exit.Usage), Err: errors.New(message)} // 1 means only that something differs
+			}
+			if d.connections != nil {
+				return d.connections.assertions.exit(d.report())
 			}
 			return report.Exit(d.report())
 		},
@@ -136,6 +140,7 @@ func diffFolder(ctx context.Context, conn *connection.Connection, f *gitops.Fold
 	change.Warnings = append(gitops.FolderWarnings(d.plan), change.Warnings...)
 	change.Gaps = append(change.Gaps, beyondPolicy(changed)...)
 	d.connections = &diffReport{change: change}
+	d.connections.assertions.add(change, "")
 	d.connections.Result, err = policydiff.Compare(change.Input)
 	if err != nil || o.since == "" {
 		return d, err
@@ -150,7 +155,7 @@ func diffFolder(ctx context.Context, conn *connection.Connection, f *gitops.Fold
 func beyondPolicy(changed []*varvev1.AppliedObject) []finding.Gap {
 	var streams []string
 	for _, o := range changed {
-		if kind, _, _ := strings.Cut(o.Stream, "/"); kind != "policy" && kind != "namespace" && kind != "node" {
+		if kind, _, _ := strings.Cut(o.Stream, "/"); !slices.Contains([]string{"policy", "namespace", "node", "assertion"}, kind) {
 			streams = append(streams, o.Stream)
 		}
 	}

@@ -66,7 +66,7 @@ and no flows are tested.
 
 Exit codes: 0 nothing changes, 1 a connection does, or an object that varve cannot judge,
 2 the input is invalid, 3 the cluster cannot be asked, 4 nothing is known to change, but
-flows or events are missing.`,
+flows or events are missing, or an assertion matches nothing, 5 it violates an assertion.`,
 		Example: `
   varve policy diff old.yaml new.yaml
   varve policy diff main HEAD -o markdown
@@ -110,7 +110,7 @@ flows or events are missing.`,
 			if r.invalid != nil {
 				return exit.Usagef("%w", r.invalid)
 			}
-			return report.Exit(r.report())
+			return r.assertions.exit(r.report())
 		},
 	}
 	flags := cmd.Flags()

@@ -1,6 +1,7 @@
 package policycmd
 
 import (
+	"cmp"
 	"fmt"
 	"iter"
 	"math"
@@ -32,6 +33,7 @@ func compareAll(sources [2]*manifests.Source, compare compareFunc) (first *diffR
 			return nil, err
 		}
 		for n, r := range reports {
+			cmp.Or(first, r).assertions.add(r.change, e.Name)
 			if first == nil {
 				first, r.invalid = r, manifests.NewlyInvalid(sources)
 				continue
@@ -210,7 +212,7 @@ func diffSections(out *output.Printer, r *diffReport, limits diffLimits) (sectio
 	for i := range sections {
 		sections[i].addCautions()
 	}
-	return sections
+	return append(r.assertions.sections(limits.openingRows), sections...)
 }
 
 // join adds the rows of another environment, or of another reading.

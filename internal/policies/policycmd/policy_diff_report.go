@@ -28,6 +28,7 @@ type diffReport struct {
 	invalid     error                        // about policies that the new side brings
 	replay      *varvev1.AuditReplayResponse // nil if no flows were tested
 	flows       finding.Report               // of that replay
+	assertions  assertionReport              // only in the first report
 	reserved    int                          // bytes of a comment that another text takes
 }
 
@@ -40,7 +41,7 @@ func (r *diffReport) changes() bool {
 // differs reports whether a connection opens or closes, or may.
 func (r *diffReport) differs() bool {
 	hidesFlows := finding.Has(r.flows.Gaps, finding.FlowsUndecided, finding.NotRecorded, finding.FlowsGone, finding.Unjudged)
-	mayDiffer := hidesFlows || len(r.undecided()) > 0
+	mayDiffer := hidesFlows || len(r.undecided())+len(r.assertions.edited) > 0
 	return mayDiffer || r.changes() || slices.ContainsFunc(r.others, (*diffReport).differs)
 }
 
@@ -50,8 +51,8 @@ func (r *diffReport) report() finding.Report {
 	for _, one := range r.all() {
 		out.Gaps = append(out.Gaps, one.undecided()...)
 	}
-	out.Broken = r.changes() || len(out.Gaps) > 0
-	out.Gaps = append(out.Gaps, r.flows.Gaps...)
+	out.Broken = r.changes() || len(out.Gaps)+len(r.assertions.edited) > 0
+	out.Gaps = slices.Concat(out.Gaps, r.flows.Gaps, r.assertions.gaps)
 	return out
 }
 
@@ -225,7 +226,7 @@ func diffFooter(out *output.Printer, r *diffReport, maxNames int) (lines []strin
 		compared += ", and " + human.Plural(n, "stand-in") + " for pods that are not known; their labels are in {braces}"
 	}
 	lines = append(lines, compared+".")
-	lines = append(lines, r.unreadLines()...)
+	lines = slices.Concat(lines, r.assertions.footer(maxNames), r.unreadLines())
 	if p := r.replay; p != nil {
 		tested := fmt.Sprintf("Tested %s; %d would have been judged differently.", human.Plural(int(p.Flows), "recorded flow"), p.DifferingFlows)
 		if p.UndecidedFlows > 0 {
@@ -318,21 +319,25 @@ func (r *diffReport) json() (_ []byte, err error) {
 		}
 	)
 	doc := struct {
-		Differs   bool              `json:"differs"`
-		Changes   []change          `json:"changes"`
-		Undecided []string          `json:"undecided"`
-		Doubts    []json.RawMessage `json:"doubts"`
-		Warnings  []string          `json:"warnings"`
-		Unread    []string          `json:"unread,omitempty"`
-		Opened    []string          `json:"portlessOpened,omitempty"`
-		Closed    []string          `json:"portlessClosed,omitempty"`
-		Parties   []party           `json:"parties"`
-		Replay    json.RawMessage   `json:"replay,omitempty"`
+		Differs    bool              `json:"differs"`
+		Changes    []change          `json:"changes"`
+		Undecided  []string          `json:"undecided"`
+		Doubts     []json.RawMessage `json:"doubts"`
+		Warnings   []string          `json:"warnings"`
+		Unread     []string          `json:"unread,omitempty"`
+		Opened     []string          `json:"portlessOpened,omitempty"`
+		Closed     []string          `json:"portlessClosed,omitempty"`
+		Parties    []party           `json:"parties"`
+		Replay     json.RawMessage   `json:"replay,omitempty"`
+		Violations []violation       `json:"violations,omitempty"`
+		Edited     []string          `json:"changedAssertions,omitempty"`
 	}{
-		Differs:   r.differs(),
-		Changes:   []change{},
-		Undecided: []string{},
-		Warnings:  append([]string{}, r.change.Warnings...),
+		Violations: r.assertions.violations,
+		Edited:     r.assertions.edited,
+		Differs:    r.differs(),
+		Changes:    []change{},
+		Undecided:  []string{},
+		Warnings:   append([]string{}, r.change.Warnings...),
 	}
 	for _, f := range r.undecided() {
 		doc.Undecided = append(doc.Undecided, strings.TrimSuffix(f.Name+": "+f.Detail, ": "))

@@ -128,6 +128,7 @@ func namespaceOf(o *eventpb.Object) string {
 		o.GetService().GetSet().GetRef().GetNamespace(),
 		o.GetBackends().GetRef().GetNamespace(),
 		o.GetExport().GetRef().GetNamespace(),
+		o.GetAssertion().GetRef().GetNamespace(),
 	)
 }
 

@@ -110,7 +110,7 @@ func (w *kindsWriter) steps() []func() {
 		}, 2),
 		[]func(){
 			w.deleteNamespace, w.deletePod, w.deleteWorkload, w.updateNode, w.leave, w.addRange,
-			w.deleteService, w.deleteBackends, w.deleteEdge, w.export, w.unexport,
+			w.deleteService, w.deleteBackends, w.deleteEdge, w.export, w.unexport, w.setAssertion, w.deleteAssertion,
 			w.observeName, w.collectName, w.disconnect, w.checkRemote, w.forgetGroup,
 			w.encrypt, w.rotateKeys, w.configure, w.configurePolicies, w.enableCorrections, w.revoke,
 			w.restore, w.restoreObjects, w.applyObjects, w.abandonRestore, w.restoreBackup, w.recoverCluster, w.openSession, w.note, w.setTimeBack,

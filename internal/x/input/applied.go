@@ -9,7 +9,7 @@ import (
 func IsApplied(o Object) bool {
 	labelled := o.APIVersion == "v1" && (o.Kind == "Namespace" || o.Kind == "Node")
 	if o.Class == Other {
-		return labelled || isExport(o)
+		return labelled || isExport(o) || IsAssertion(o)
 	}
 	return o.Class == Policy || o.Class == Service
 }
@@ -18,8 +18,11 @@ func IsApplied(o Object) bool {
 func HasNamespace(o Object) bool {
 	namespacedPolicy := o.Class == Policy && !o.IsClusterWidePolicy()
 	namespacedService := o.Class == Service && !strings.HasPrefix(o.Kind, "Cilium")
-	return namespacedPolicy || namespacedService || isExport(o)
+	return namespacedPolicy || namespacedService || isExport(o) || IsAssertion(o)
 }
+
+// IsAssertion reports whether an object is varve's Assertion, of any version.
+func IsAssertion(o Object) bool { return o.Kind == "Assertion" && groupOf(o.APIVersion) == "varve.net" }
 
 func isExport(o Object) bool {
 	return o.Kind == "ServiceExport" && groupOf(o.APIVersion) == "multicluster.x-k8s.io"

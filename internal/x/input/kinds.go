@@ -47,6 +47,7 @@ var (
 		"discovery.k8s.io":         nil,
 		"policy.networking.k8s.io": nil,
 		"kustomize.config.k8s.io":  nil,
+		"varve.net":                {"Assertion"},
 		// What Cilium's agents write themselves, the parameters of a GatewayClass, and Tetragon's kinds.
 		"cilium.io": {
 			"CiliumEndpoint", "CiliumEndpointSlice", "CiliumIdentity", "CiliumNode", "CiliumBGPNodeConfig", "CiliumGatewayClassConfig",
@@ -89,6 +90,8 @@ func classify(apiVersion, kind string) Class {
 		return Policy
 	case slices.Contains(serviceKinds, kind) && !otherService:
 		return Service
+	case kind == "Assertion" && strings.Contains(apiVersion, "varve") && group != "varve.net":
+		return Unknown
 	case slices.Contains(harmless, kind), slices.Contains(reviewGroups, group):
 		return Other
 	case shared && !slices.Contains(toolVersions, apiVersion), strings.HasPrefix(lower, "cilium"), strings.Contains(lower, "networkpolic"):

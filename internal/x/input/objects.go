@@ -228,7 +228,7 @@ func (p *PassedOver) Warning() *Error {
 	remedies := map[Class]string{Policy: "`varve policy apply` takes the policies", Service: "`varve service apply` takes the services"}
 	remedy := cmp.Or(remedies[p.sibling], "varve does not apply such objects")
 	if p.applied {
-		remedy = "`varve apply` also takes Namespaces, Nodes and ServiceExports"
+		remedy = "`varve apply` also takes Namespaces, Nodes, ServiceExports and Assertions"
 	}
 	return &Error{
 		Path:    PassedOverPath,

@@ -53,6 +53,8 @@ func (a *Recorder) AddAll(cmd *cobra.Command) {
 	l.Add(&a.dropEvents, "hubble-drop-events", false,
 		"give pods whose connections are dropped a Warning event with the cause; it needs the right to create and patch events")
 	l.Under(setting.Common)
+	l.Add(&a.Recording.Assertions, "assertions", "",
+		"file or folder with the manifests of all assertions, such as a mounted ConfigMap; it is read again every 2 s").File("yaml", "yml")
 	l.Add(&a.shared.Config, setting.FileFlag, "", "YAML file with settings").File("yaml", "yml")
 	l.Add(&c.StateDir, "state-dir", "", "directory of the log and the flow record (default ~/.local/state/varve/recorder)").Folder()
 	l.Add(&c.Socket, "socket", "",

@@ -41,6 +41,9 @@ spec:
         - --webhook-address=:9443
         - --webhook-secret-dir=/etc/webhook
         {{- end }}
+        {{- if (.Values.assertions).configMap }}
+        - --assertions=/etc/assertions
+        {{- end }}
         {{- with $hubble.address }}
         - {{ print "--hubble=" . | quote }}
         {{- end }}
@@ -95,7 +98,13 @@ spec:
         {{- if (.Values.webhook).enabled }}
         - {name: webhook, mountPath: /etc/webhook, readOnly: true}
         {{- end }}
+        {{- if (.Values.assertions).configMap }}
+        - {name: assertions, mountPath: /etc/assertions, readOnly: true}
+        {{- end }}
       volumes:
+      {{- with (.Values.assertions).configMap }}
+      - {name: assertions, configMap: {name: {{ quote . }}, optional: true}}
+      {{- end }}
       {{- if (.Values.webhook).enabled }}
       - {name: webhook, secret: {secretName: {{ .Release.Name }}-webhook, defaultMode: 0440}}
       {{- end }}

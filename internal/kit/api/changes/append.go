@@ -16,6 +16,7 @@ import (
 	"github.com/varve-net/varve/internal/kit/api/access"
 	"github.com/varve-net/varve/internal/kit/api/apierr"
 	"github.com/varve-net/varve/internal/kit/guardnote"
+	"github.com/varve-net/varve/internal/kit/lagnote"
 	"github.com/varve-net/varve/internal/kit/past"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
@@ -83,8 +84,8 @@ func (wr *Writer) EventOf(actor access.Actor, e *eventpb.Event) (*eventpb.Event,
 	if ofApply && actor.Role == eventpb.Role_ROLE_DELEGATE && !wr.checked {
 		return nil, access.Denied("payload: only `varve apply` appends this event for a team")
 	}
-	if guardnote.IsReserved(e.GetNote().GetStream()) {
-		return nil, apierr.Invalid("note.stream: only agents write to %s and below; choose another name", guardnote.Streams)
+	if name := e.GetNote().GetStream(); guardnote.IsReserved(name) || lagnote.IsReserved(name) {
+		return nil, apierr.Invalid("note.stream: only agents write to %s, %s and below; choose another name", guardnote.Streams, lagnote.Streams)
 	}
 	if e.Listed != nil {
 		return nil, apierr.Invalid("listed: only a follower of Kubernetes sets it; leave it out")

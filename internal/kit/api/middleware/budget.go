@@ -29,6 +29,7 @@ var queries = map[string]bool{
 	varvev1connect.RuleServiceUnusedWithProgressProcedure:    true,
 	varvev1connect.OutageServiceListProcedure:                true,
 	varvev1connect.ReachServiceListProcedure:                 true,
+	varvev1connect.ReachServiceCheckAssertionsProcedure:      true,
 	varvev1connect.UndoServicePlanProcedure:                  true,
 	varvev1connect.TrafficServiceExplainProcedure:            true,
 }

@@ -1,18 +1,24 @@
 package connection
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
 	"slices"
 
 	"github.com/varve-net/varve/api"
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/cluster"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/kit/cli/exit"
 	"github.com/varve-net/varve/internal/kit/past"
 	"github.com/varve-net/varve/internal/x/phrase"
 	"github.com/varve-net/varve/log"
+	"github.com/varve-net/varve/log/witness"
 )
 
 // ArchiveSource is what --log and its flags name, and what the command needs of it.
@@ -154,4 +160,29 @@ func (c *Connection) ArchivedHeads() []string {
 		return nil
 	}
 	return c.download().Heads
+}
+
+// StoredHeads returns the signed heads of any archive that Dial has opened: those of a cluster's archive, that of an exported
+// file, or those of a state directory.
+func (c *Connection) StoredHeads() (lines []string, _ error) {
+	if c.offline == nil || c.download() != nil {
+		return c.ArchivedHeads(), nil
+	}
+	archive := c.offline.Log()
+	if archive.History.Exported() != nil {
+		h, err := past.SignedBy(archive.History)
+		if h == nil {
+			return nil, err
+		}
+		return []string{h.String()}, err
+	}
+	text, err := os.ReadFile(filepath.Join(archive.Path, cluster.HeadsFile))
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, nil
+	}
+	heads, damage := witness.Find(string(text))
+	for _, h := range heads {
+		lines = append(lines, h.String())
+	}
+	return lines, cmp.Or(err, damage)
 }

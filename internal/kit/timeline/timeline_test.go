@@ -10,8 +10,8 @@ import (
 	"testing"
 
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/kit/timeline"
 	"github.com/varve-net/varve/internal/kit/workload"
-	"github.com/varve-net/varve/internal/reach/timeline"
 	"github.com/varve-net/varve/internal/testkit/genhistory"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/policy"
@@ -32,7 +32,7 @@ func end(t testing.TB, words string) timeline.End {
 // follow returns the result of a query over the records after a state.
 func follow(t testing.TB, start fsm.View, records []log.Record, q timeline.Query) timeline.Result {
 	t.Helper()
-	state, line := fsm.Resume(start), timeline.New(q)
+	state, line := fsm.Resume(start), timeline.New(q, timeline.NewEvaluator(0))
 	line.Step(state, start.TimeNS())
 	for _, r := range records {
 		if _, _, err := state.Apply(r.Event); err != nil {

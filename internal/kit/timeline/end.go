@@ -1,6 +1,7 @@
 package timeline
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"net/netip"
@@ -27,6 +28,7 @@ const (
 	OfWorld
 	OfName
 	OfNode
+	OfAllNodes
 	ofWorkloads
 )
 
@@ -34,21 +36,28 @@ const (
 type End struct {
 	Kind EndKind
 
-	words     string
-	ref       fsm.EndpointRef // of a workload or a Service; of a selector only the namespace, if any
-	selector  selector.Selector
-	prefix    netip.Prefix
-	name      string // of a node, or a DNS name with its last dot
-	workloads map[string]bool
+	words        string
+	ref          fsm.EndpointRef // of a workload, or of a Service that a name may mean; of a selector only the namespace, if any
+	selector     selector.Selector
+	prefix       netip.Prefix
+	name         string // of a node, or a DNS name with its last dot
+	workloads    map[string]bool
+	except       []End            // only of Anybody
+	servicePorts verdict.Openings // if set, only the backends' ports behind these ports of the Service count
 }
 
 // EndSyntax lists the forms that [ParseEnd] reads.
 const EndSyntax = "[NAMESPACE/]WORKLOAD, namespace:NAME, [NAMESPACE/]selector:LABELS, service:[NAMESPACE/]NAME, node:NAME, " +
-	"a CIDR, world or a DNS name"
+	"remote-node, a CIDR, world or a DNS name"
 
 // ParseEnd reads an end. "" is anybody. The View decides whether a DNS name is that of a Service.
 func ParseEnd(view fsm.View, words string) (End, error) {
-	end, err := parseEnd(view, words)
+	return ParseEndIn(view, policy.DefaultName, words)
+}
+
+// ParseEndIn is [ParseEnd] with another namespace for the workloads and Services that name none.
+func ParseEndIn(view fsm.View, namespace, words string) (End, error) {
+	end, err := parseEnd(view, namespace, words)
 	if err != nil {
 		return End{}, fmt.Errorf("%.300q: %w; give %s", words, err, EndSyntax)
 	}
@@ -56,7 +65,7 @@ func ParseEnd(view fsm.View, words string) (End, error) {
 	return end, nil
 }
 
-func parseEnd(view fsm.View, words string) (End, error) {
+func parseEnd(view fsm.View, home, words string) (End, error) {
 	if addr, err := netip.ParseAddr(words); err == nil {
 		addr = addr.Unmap().WithZone("")
 		return End{Kind: OfCIDR, prefix: netip.PrefixFrom(addr, addr.BitLen())}, nil
@@ -72,13 +81,15 @@ func parseEnd(view fsm.View, words string) (End, error) {
 		return End{}, nil
 	case words == "world", words == "reserved:world":
 		return End{Kind: OfWorld}, nil
+	case words == "remote-node", words == "reserved:remote-node":
+		return End{Kind: OfAllNodes}, nil
 	case rest == "":
 	case kind == "namespace":
 		return inNamespace(rest, nil)
 	case kind == "node":
 		return End{Kind: OfNode, name: rest}, policy.CheckName(rest)
 	case kind == "service":
-		ref, _ := workload.Parse(rest)
+		ref := refIn(home, rest)
 		return End{Kind: OfService, ref: ref}, checkRef(ref)
 	case kind == "selector" || hasSelector:
 		return parseSelector(namespace, hasSelector, rest)
@@ -89,12 +100,22 @@ func parseEnd(view fsm.View, words string) (End, error) {
 	if strings.Contains(words, ".") && !strings.ContainsAny(words, "/:") {
 		return parseName(view, words)
 	}
-	ref, _ := workload.Parse(words)
-	ref, kubectlKind := workload.CutKind(view, ref)
+	ref, kubectlKind := workload.CutKind(view, refIn(home, words))
+	if kubectlKind != workload.NoKind && strings.Count(words, "/") == 1 {
+		ref.Namespace = home
+	}
 	if kubectlKind == workload.OfService {
 		return End{Kind: OfService, ref: ref}, checkRef(ref)
 	}
 	return End{Kind: OfWorkload, ref: ref}, checkRef(ref)
+}
+
+func refIn(home, words string) fsm.EndpointRef {
+	ref, _ := workload.Parse(words)
+	if !strings.Contains(words, "/") {
+		ref.Namespace = home
+	}
+	return ref
 }
 
 func isAddress(text string) bool {
@@ -116,13 +137,15 @@ func inNamespace(namespace string, s selector.Selector) (End, error) {
 
 func parseName(view fsm.View, words string) (End, error) {
 	p, err := verdict.ParseParty(fsm.View{}, words)
-	if _, exists := view.Service(p.Service); exists || (p.IsService() && p.Name == verdict.NameOfService(p.Service)) {
+	isOfCluster := p.Name == verdict.NameOfService(p.Service) || strings.HasSuffix(p.Name, ".svc.")
+	if _, exists := view.Service(p.Service); exists || (p.IsService() && isOfCluster) {
 		return End{Kind: OfService, ref: fsm.EndpointRef(p.Service)}, nil
 	}
 	if err != nil {
 		return End{}, errors.New("it is no DNS name")
 	}
-	return End{Kind: OfName, name: p.Name}, nil
+	name, namespace, _ := strings.Cut(strings.TrimSuffix(p.Name, "."), ".") // a pod's search domains may lead there
+	return End{Kind: OfName, name: p.Name, ref: cmp.Or(fsm.EndpointRef(p.Service), fsm.EndpointRef{Namespace: namespace, Name: name})}, nil
 }
 
 // checkNamespace also accepts CLUSTER/NAMESPACE.
@@ -151,11 +174,45 @@ func (end End) String() string { return end.words }
 
 // MayHavePods reports whether some pod can belong to the End.
 func (end End) MayHavePods() bool {
-	return !slices.Contains([]EndKind{OfWorld, OfName, OfNode}, end.Kind)
+	return !slices.Contains([]EndKind{OfWorld, OfName, OfNode, OfAllNodes}, end.Kind)
 }
 
 // OnlyPods reports whether nothing but pods can belong to the End.
-func (end End) OnlyPods() bool { return !end.hasOutside() && !end.hasNodes() }
+func (end End) OnlyPods() bool {
+	return slices.Contains([]EndKind{OfWorkload, OfSelector, OfService, ofWorkloads}, end.Kind)
+}
+
+// Namespace returns the namespace that has all of the End, or "".
+func (end End) Namespace() string {
+	if !end.OnlyPods() {
+		return ""
+	}
+	return end.ref.Namespace
+}
+
+// AtServicePorts returns the End of a Service with only the backends' ports to which some of its own ports lead. nil means all.
+func (end End) AtServicePorts(ports verdict.Openings) End {
+	end.servicePorts = ports
+	return end
+}
+
+// AlsoService returns the Service that an End of the kind OfName would mean in a View.
+func (end End) AlsoService(view fsm.View) (fsm.ServiceRef, bool) {
+	if end.Kind != OfName {
+		return fsm.ServiceRef{}, false
+	}
+	_, exists := view.Service(fsm.ServiceRef(end.ref))
+	return fsm.ServiceRef(end.ref), exists
+}
+
+// matchesNothing reports whether the End names only what does not exist. pods is the number of its pods.
+func (end End) matchesNothing(view fsm.View, pods int) bool {
+	if end.Kind == OfNode {
+		n, exists := view.Node(end.name)
+		return !exists || n.Left
+	}
+	return pods == 0 && end.OnlyPods()
+}
 
 // Service returns the Service of an End of that kind.
 func (end End) Service() (fsm.ServiceRef, bool) {
@@ -166,19 +223,36 @@ func (end End) Service() (fsm.ServiceRef, bool) {
 func (end End) Node() (string, bool) { return end.name, end.Kind == OfNode }
 
 func (end End) hasOutside() bool {
-	return slices.Contains([]EndKind{Anybody, OfCIDR, OfWorld, OfName}, end.Kind)
+	return slices.Contains([]EndKind{Anybody, OfCIDR, OfWorld, OfName}, end.Kind) && !end.leavesOut(OfWorld)
 }
 
-func (end End) hasNodes() bool { return slices.Contains([]EndKind{Anybody, OfCIDR, OfNode}, end.Kind) }
+func (end End) hasNodes() bool {
+	return slices.Contains([]EndKind{Anybody, OfCIDR, OfNode, OfAllNodes}, end.Kind) && !end.leavesOut(OfAllNodes)
+}
+
+// hasNode reports whether a node belongs to an End that has nodes.
+func (end End) hasNode(name string) bool {
+	isThat := func(other End) bool { return other.Kind == OfNode && other.name == name }
+	return isThat(end) || (end.Kind != OfNode && !slices.ContainsFunc(end.except, isThat))
+}
 
 // hasAddress reports whether a pod or node of the End counts with one of its addresses.
 func (end End) hasAddress(a netip.Addr) bool {
-	return a.IsValid() && (end.Kind != OfCIDR || end.prefix.Contains(a))
+	return a.IsValid() && end.hasRange(netip.PrefixFrom(a, a.BitLen()))
 }
 
 // hasRange reports whether a range of the world belongs to the End.
 func (end End) hasRange(p netip.Prefix) bool {
-	return end.Kind != OfCIDR || (end.prefix.Bits() <= p.Bits() && end.prefix.Contains(p.Addr()))
+	for i := range end.except {
+		if other := &end.except[i]; other.Kind == OfCIDR && covers(other.prefix, p) {
+			return false
+		}
+	}
+	return end.Kind != OfCIDR || covers(end.prefix, p)
+}
+
+func covers(outer, inner netip.Prefix) bool {
+	return outer.Bits() <= inner.Bits() && outer.Contains(inner.Addr())
 }
 
 // hasPod reports whether the End has a pod. For a Service, it also returns the pod's ports.
@@ -191,7 +265,7 @@ func (end End) hasPod(view fsm.View, e *fsm.Endpoint) (ports verdict.Openings, h
 	case OfSelector:
 		return nil, (end.ref.Namespace == "" || end.ref.Namespace == e.Ref.Namespace) && end.selector.Matches(e.Labels)
 	case OfService:
-		return backendPorts(view, fsm.ServiceRef(end.ref), e)
+		return backendPorts(view, fsm.ServiceRef(end.ref), end.servicePorts, e)
 	case OfCIDR:
 		return nil, end.hasAddress(e.IPv4) || end.hasAddress(e.IPv6)
 	case ofWorkloads:
@@ -206,26 +280,6 @@ func (end End) nameOf(pod fsm.EndpointRef) string {
 		return pod.String()
 	}
 	return workload.NameOf(pod.String())
-}
-
-// backendPorts reports whether a pod is a backend of a Service, ready or not. The ports are nil if its list has none.
-func backendPorts(view fsm.View, ref fsm.ServiceRef, e *fsm.Endpoint) (ports verdict.Openings, is bool) {
-	if _, exists := view.Service(ref); !exists {
-		return nil, false
-	}
-	for l := range view.BackendListsOf(ref) {
-		for _, addr := range [...]netip.Addr{e.IPv4, e.IPv6} {
-			b, ok := view.Backend(l.Ref, addr)
-			if !ok || (e.Private() && !b.IsOn(e.Node)) {
-				continue
-			}
-			is = true
-			for _, p := range l.PortsOf(b) {
-				ports = verdict.Union(ports, onePort(p.Protocol, p.Port))
-			}
-		}
-	}
-	return ports, is
 }
 
 func onePort(protocol uint8, port uint16) verdict.Openings {

@@ -16,14 +16,14 @@ func (t *Timeline) nodeLinks(s *side, w *workloadState, other End) map[Link]verd
 	var names []string
 	var remote []verdict.Openings
 	for n := range t.view.Nodes() {
-		name, isOne := other.Node()
-		isAnother := isOne && name != n.Name
-		if n.Left || n.Name == recorded.Node || isAnother {
+		if n.Left || n.Name == recorded.Node || !other.hasNode(n.Name) {
 			continue
 		}
 		parties := partiesOf(n, other)
 		for _, g := range w.groups {
-			own = t.addOwnNode(own, s, g, n, parties)
+			if !t.query.WithoutOwnNode && other.Kind != OfAllNodes {
+				own = t.addOwnNode(own, s, g, n, parties)
+			}
 		}
 		if sources, isRemote := t.remoteNode(s, w, n, parties); isRemote {
 			names, remote = append(names, n.Name), append(remote, unionOf(sources))
@@ -37,8 +37,9 @@ func (t *Timeline) nodeLinks(s *side, w *workloadState, other End) map[Link]verd
 	for _, o := range unionOf(own) {
 		add(Peer{Kind: OwnNode, Name: string(OwnNode)}, o)
 	}
+	hasAll := other.Kind == OfAllNodes || (other.Kind == Anybody && !other.leavesOut(OfNode) && !other.leavesOut(OfCIDR))
 	for ports, in := range verdict.Overlay(remote...) {
-		if other.Kind == Anybody && agree(remote, in) {
+		if hasAll && agree(remote, in) {
 			add(Peer{Kind: OtherNodes, Name: string(OtherNodes)}, partOf(remote[0][in[0]], ports))
 			continue
 		}

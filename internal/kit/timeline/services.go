@@ -2,10 +2,12 @@ package timeline
 
 import (
 	"errors"
+	"net/netip"
 	"slices"
 
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/log"
+	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/verdict"
 )
 
@@ -162,4 +164,36 @@ func (t *Timeline) throughFrontend(r verdict.Range, x *fsm.Service, f fsm.Fronte
 		}
 	}
 	return all
+}
+
+// backendPorts reports whether a pod is a backend of a Service, ready or not. The ports are nil if its list has none.
+// only, if set, has the ports of the Service that count.
+func backendPorts(view fsm.View, ref fsm.ServiceRef, only verdict.Openings, e *fsm.Endpoint) (ports verdict.Openings, is bool) {
+	x, exists := view.Service(ref)
+	if !exists {
+		return nil, false
+	}
+	for l := range view.BackendListsOf(ref) {
+		for _, addr := range [...]netip.Addr{e.IPv4, e.IPv6} {
+			b, ok := view.Backend(l.Ref, addr)
+			if !ok || (e.Private() && !b.IsOn(e.Node)) {
+				continue
+			}
+			is = true
+			for _, p := range l.PortsOf(b) {
+				if only == nil || leadsTo(x, only, p) {
+					ports = verdict.Union(ports, onePort(p.Protocol, p.Port))
+				}
+			}
+		}
+	}
+	return ports, is && (only == nil || ports != nil)
+}
+
+// leadsTo reports whether one of some ports of a Service leads to a port of a backend.
+func leadsTo(x *fsm.Service, some verdict.Openings, target fsm.BackendPort) bool {
+	return slices.ContainsFunc(x.Set.Ports, func(p *eventpb.ServicePort) bool {
+		isIts := p.Name == target.Name && uint8(p.Protocol) == target.Protocol
+		return isIts && some.Then(onePort(target.Protocol, uint16(p.Port))) != nil
+	})
 }

@@ -28,7 +28,7 @@ func Paths(q Query, hops int, follow Follow) ([]Path, error) {
 	for hop := 1; hop <= hops; hop++ {
 		queries := []Query{q}
 		if hop < hops {
-			queries = append(queries, Query{From: End{Kind: OfSelector}, To: q.To, Ports: q.Ports, TunnelPort: q.TunnelPort})
+			queries = append(queries, Query{From: End{Kind: OfSelector}, To: q.To, Ports: q.Ports})
 		}
 		results, err := follow(queries...)
 		if err != nil {

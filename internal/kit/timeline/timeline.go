@@ -25,16 +25,17 @@ type Query struct {
 	From, To End
 	// Ports, if set, are the only ones of interest.
 	Ports verdict.Openings
-	// TunnelPort is as in [verdict.Question].
-	TunnelPort uint16
+	// Closed reverses the rows: each says that some pod could not connect. From must have only pods then.
+	Closed bool
+	// WithoutOwnNode leaves out the connections between a pod and its own node.
+	WithoutOwnNode bool
 }
 
 // Timeline follows one query through the states of a log. It is not safe for concurrent use.
 type Timeline struct {
-	query    Query
-	verdicts *verdict.Cache
-	view     fsm.View // the last one that was evaluated
-	now      Stamp    // of the present step, without a cause
+	*Evaluator
+	query Query
+	now   Stamp // of the present step, without a cause
 
 	started  bool
 	position fsm.Position
@@ -49,6 +50,7 @@ type Timeline struct {
 	links    []*link
 	rows     []Row
 	failures []Failure
+	edits    []log.Revision // for Result.PolicyChanges
 }
 
 // Failure is a state in which some verdicts could not be computed. Their rows have stayed as they were.
@@ -58,10 +60,10 @@ type Failure struct {
 }
 
 // New returns a Timeline. The first call of [Timeline.Step] begins its period.
-func New(q Query) *Timeline {
+func New(q Query, e *Evaluator) *Timeline {
 	return &Timeline{
 		query:         q,
-		verdicts:      verdict.NewCache(),
+		Evaluator:     e,
 		policies:      map[policy.Ref]*policy.Policy{},
 		traits:        traits{labelKeys: map[string]bool{}},
 		clients:       newSide(policy.Egress, q.From),
@@ -71,24 +73,32 @@ func New(q Query) *Timeline {
 	}
 }
 
-// Step takes the present state, which holds from a time on. Each call must get the same State.
-func (t *Timeline) Step(state *fsm.State, timeNS int64) {
+// Step takes the present state, which holds from a time on. Each call must get the same State. It returns false if
+// [Timeline.Open] has certainly not changed.
+func (t *Timeline) Step(state State, timeNS int64) bool {
 	peek := state.Peek()
 	t.now = Stamp{Revision: peek.Revision(), TimeNS: timeNS}
-	t.follow(peek)
+	t.followChanges(peek)
+	if !t.isDirty() {
+		return false
+	}
 	t.clients.settle(t.now)
 	t.servers.settle(t.now)
-	if len(t.clients.dirty)+len(t.servers.dirty)+len(t.dirtyServices) == 0 {
-		return
+	if !t.isDirty() {
+		return true
 	}
-	t.view = state.View()
-	t.verdicts.Follow(t.view)
+	t.follow(state)
 	t.updatePods()
 	t.updateSurroundings(t.clients, t.query.To)
 	t.updateSurroundings(t.servers, t.query.From)
 	t.updateServices()
 	t.clients.clean()
 	t.servers.clean()
+	return true
+}
+
+func (t *Timeline) isDirty() bool {
+	return len(t.clients.dirty)+len(t.servers.dirty)+len(t.dirtyServices) > 0
 }
 
 // updateSurroundings updates the links between the dirty workloads of a side, and the peers at the other end that are no pods.
@@ -106,13 +116,17 @@ func (t *Timeline) updateSurroundings(s *side, other End) {
 	}
 }
 
-// open is [verdict.Cache.Open]. It returns nil if the parties have no family in common, and after an error.
+// open is [verdict.Cache.Open], or its complement for [Query.Closed]. It returns nil if the parties have no family in common, and
+// after an error.
 func (t *Timeline) open(from, to verdict.Party) *verdict.Openings {
 	if !from.Addr.IsValid() || !to.Addr.IsValid() || from.Addr.Is6() != to.Addr.Is6() {
 		return nil
 	}
-	found, err := t.verdicts.Open(verdict.Question{From: from, To: to, TunnelPort: t.query.TunnelPort})
+	found, err := t.verdicts.Open(verdict.Question{From: from, To: to, TunnelPort: t.tunnelPort})
 	t.fail(err)
+	if t.query.Closed && err == nil {
+		return t.complement(found, to.Addr.Is6())
+	}
 	return found
 }
 
@@ -131,6 +145,41 @@ type Result struct {
 	// Clients and Servers are the workloads that each end has had, sorted.
 	Clients, Servers []string
 	Failures         []Failure
+	// PolicyChanges are the ascending revisions of the policies that have selected a pod of a named end, before or after the change.
+	PolicyChanges []log.Revision
+}
+
+// Open returns the links that have a row now.
+func (t *Timeline) Open() (all []Link) {
+	for _, l := range t.links {
+		if len(l.open) > 0 && !slices.ContainsFunc(l.presences, func(p *presence) bool { return p.absent }) {
+			all = append(all, l.Link)
+		}
+	}
+	return all
+}
+
+// Failure returns the first error of a verdict so far, or nil.
+func (t *Timeline) Failure() error {
+	if len(t.failures) == 0 {
+		return nil
+	}
+	return t.failures[0].Err
+}
+
+// Unmatched returns an end of the query, or one of its exceptions, that names only what does not exist in the last step's state.
+func (t *Timeline) Unmatched(view fsm.View) (End, bool) {
+	for _, s := range [...]*side{t.servers, t.clients} {
+		if s.end.matchesNothing(view, len(s.pods)) {
+			return s.end, true
+		}
+		for i, end := range s.end.except {
+			if end.matchesNothing(view, len(s.excepted[i])) {
+				return end, true
+			}
+		}
+	}
+	return End{}, false
 }
 
 // Finish ends the period. The Timeline is of no use afterwards.
@@ -140,9 +189,10 @@ func (t *Timeline) Finish() Result {
 	}
 	slices.SortFunc(t.rows, func(a, b Row) int { return a.Compare(&b) })
 	return Result{
-		Rows:     t.rows,
-		Clients:  slices.Sorted(maps.Keys(t.clients.workloads)),
-		Servers:  slices.Sorted(maps.Keys(t.servers.workloads)),
-		Failures: t.failures,
+		Rows:          t.rows,
+		Clients:       slices.Sorted(maps.Keys(t.clients.workloads)),
+		Servers:       slices.Sorted(maps.Keys(t.servers.workloads)),
+		Failures:      t.failures,
+		PolicyChanges: slices.Compact(t.edits),
 	}
 }

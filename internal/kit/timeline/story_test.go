@@ -9,7 +9,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/reach/timeline"
+	"github.com/varve-net/varve/internal/kit/timeline"
 	"github.com/varve-net/varve/internal/testkit/memlog"
 	"github.com/varve-net/varve/internal/testkit/testevent"
 	"github.com/varve-net/varve/log/eventpb"

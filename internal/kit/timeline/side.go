@@ -16,6 +16,8 @@ import (
 type side struct {
 	direction policy.Direction // whose rules apply to them
 	end       End
+	services  []fsm.ServiceRef           // whose backends the end has, or leaves out
+	excepted  []map[fsm.EndpointRef]bool // the pods of each exception of the end
 
 	pods        map[fsm.EndpointRef]place
 	workloads   map[string]*workloadState // also those without pods
@@ -77,13 +79,22 @@ type group struct {
 }
 
 func newSide(d policy.Direction, end End) *side {
-	return &side{
+	s := &side{
 		direction:   d,
 		end:         end,
 		pods:        map[fsm.EndpointRef]place{},
 		workloads:   map[string]*workloadState{},
 		inNamespace: map[string][]*workloadState{},
 	}
+	for range end.except {
+		s.excepted = append(s.excepted, map[fsm.EndpointRef]bool{})
+	}
+	for _, one := range append([]End{end}, end.except...) {
+		if ref, ok := one.Service(); ok {
+			s.services = append(s.services, ref)
+		}
+	}
+	return s
 }
 
 // mark notes that a change may concern some links of a workload.
@@ -132,7 +143,7 @@ type placement struct {
 // put stores, moves or removes a pod. e is nil if the pod is gone. It reports whether anything has changed.
 func (s *side) put(ref fsm.EndpointRef, e *fsm.Endpoint, p placement) bool {
 	var ports verdict.Openings
-	has := e != nil
+	has := !s.putExcepted(p.view, ref, e) && e != nil
 	if has {
 		ports, has = s.end.hasPod(p.view, e)
 	}

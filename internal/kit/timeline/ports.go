@@ -1,4 +1,4 @@
-package reach
+package timeline
 
 import (
 	"slices"
@@ -8,16 +8,28 @@ import (
 	"github.com/varve-net/varve/verdict"
 )
 
-// portRange returns some ports as rows have them.
-func portRange(protocol uint8, first, last uint16) verdict.PortRange {
+// PortRange returns some ports as rows have them.
+func PortRange(protocol uint8, first, last uint16) verdict.PortRange {
 	if policy.IsPortless(protocol) {
 		return verdict.PortRange{Protocol: verdict.OtherProtocols}
 	}
 	return verdict.PortRange{Protocol: protocol, First: first, Last: last}
 }
 
-// portsText returns "5432/TCP, 8/ICMP", "all ports, ICMP" or "everything".
-func portsText(ports []verdict.PortRange) string {
+// ParsePort reads a port as [verdict.ParsePort] does. A number alone is a port of TCP. "" gives nil, which means all ports.
+func ParsePort(text string) (verdict.Openings, error) {
+	if text == "" {
+		return nil, nil
+	}
+	if strings.Trim(text, "0123456789") == "" {
+		text += "/tcp"
+	}
+	protocol, port, err := verdict.ParsePort(text)
+	return verdict.Openings{{PortRange: PortRange(protocol, port, port)}}, err
+}
+
+// PortsText returns "5432/TCP, 8/ICMP", "all ports, ICMP" or "everything".
+func PortsText(ports []verdict.PortRange) string {
 	var whole, parts []string
 	for _, r := range ports {
 		switch {

@@ -15,8 +15,8 @@ import (
 // apiServer is the Service whose backends are the entity kube-apiserver.
 var apiServer = fsm.ServiceRef{Namespace: "default", Name: "kubernetes"}
 
-// follow marks what the changes since the last step may concern.
-func (t *Timeline) follow(view fsm.View) {
+// followChanges marks what the changes since the last step may concern.
+func (t *Timeline) followChanges(view fsm.View) {
 	changes, known := view.ChangesAfter(t.position)
 	switch {
 	case !t.started:
@@ -111,7 +111,7 @@ func (t *Timeline) putOn(s *side, view fsm.View, ref fsm.EndpointRef, e *fsm.End
 // putAll looks at each pod again.
 func (t *Timeline) putAll(view fsm.View, cause log.Revision) {
 	for _, s := range []*side{t.clients, t.servers} {
-		for _, ref := range slices.Collect(maps.Keys(s.pods)) {
+		for _, ref := range slices.AppendSeq(s.exceptedPods(), maps.Keys(s.pods)) {
 			if _, exists := view.Endpoint(ref); !exists {
 				t.put(view, ref, cause)
 			}
@@ -156,6 +156,9 @@ func (t *Timeline) markSubjects(s *side, ref policy.Ref, spec *policy.Spec, caus
 		if slices.ContainsFunc(w.groups, func(g *group) bool { return spec.Selects(g.labels) }) {
 			s.mark(w, dirtyAll, cause)
 			t.markServicesOf(w, cause)
+			if s.end.Kind != Anybody {
+				t.edits = append(t.edits, cause)
+			}
 		}
 	}
 }
@@ -175,9 +178,8 @@ func (t *Timeline) followBackends(view fsm.View, list fsm.BackendsRef, cause log
 		return
 	}
 	// The list is gone, and with it the name of its Service.
-	candidates := slices.AppendSeq([]fsm.ServiceRef{apiServer, fsm.ServiceRef(t.query.From.ref), fsm.ServiceRef(t.query.To.ref)},
-		maps.Keys(t.exposed))
-	for _, ref := range candidates {
+	named := slices.Concat([]fsm.ServiceRef{apiServer}, t.clients.services, t.servers.services)
+	for _, ref := range slices.AppendSeq(named, maps.Keys(t.exposed)) {
 		if ref.Namespace == list.Namespace {
 			t.followService(view, ref, cause)
 		}
@@ -191,10 +193,10 @@ func (t *Timeline) followService(view fsm.View, ref fsm.ServiceRef, cause log.Re
 	}
 	t.markService(view, ref, cause)
 	for _, s := range []*side{t.clients, t.servers} {
-		if own, ok := s.end.Service(); !ok || own != ref {
+		if !slices.Contains(s.services, ref) {
 			continue
 		}
-		for _, pod := range slices.Collect(maps.Keys(s.pods)) {
+		for _, pod := range s.backends() {
 			t.put(view, pod, cause)
 		}
 		for _, b := range view.BackendsOf(ref) {

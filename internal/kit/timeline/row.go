@@ -33,6 +33,8 @@ type Peer struct {
 	Name string
 	// Except has the CIDRs within the peer that the row is not about, separated by spaces.
 	Except string
+	// ClusterWide says of a DNS name that only cluster-wide policies have it.
+	ClusterWide bool
 }
 
 // ViaKind says how connections get to their server. The words are part of the API.

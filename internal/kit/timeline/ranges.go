@@ -10,7 +10,7 @@ import (
 
 // rangesFor divides the outside addresses of an end by the CIDRs that some workloads' policies name, and by more.
 func (t *Timeline) rangesFor(end End, workloads []*workloadState, more ...netip.Prefix) []verdict.Range {
-	named := append(slices.Clone(more), end.prefix)
+	named := append(slices.Concat(more, end.exceptedCIDRs()), end.prefix)
 	for _, w := range workloads {
 		for p := range t.policiesOf(w) {
 			named = append(named, verdict.RangesOf(p)...)

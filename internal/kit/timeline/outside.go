@@ -2,6 +2,7 @@ package timeline
 
 import (
 	"iter"
+	"maps"
 	"slices"
 	"strings"
 
@@ -28,7 +29,7 @@ func (t *Timeline) outsideLinks(s *side, w *workloadState, other End) map[Link]v
 	switch {
 	case s == t.servers:
 		t.addHostPorts(all, w, ranges)
-	case other.Kind != OfName:
+	case other.Kind != OfName && !t.query.Closed:
 		t.addNames(all, w, widest(ranges))
 	}
 	return all.unions()
@@ -49,17 +50,17 @@ func (t *Timeline) openAt(s *side, groups []*group, ranges []verdict.Range, name
 
 // addNames adds a link to each DNS name or pattern in the rules of a client.
 func (t *Timeline) addNames(all linkSet, w *workloadState, ranges []verdict.Range) {
-	var names []policy.FQDNSelector
+	isNamespaced := map[policy.FQDNSelector]bool{}
 	for p := range t.policiesOf(w) {
 		for peer := range peersOf(p) {
 			if peer.FQDN != (policy.FQDNSelector{}) {
-				names = append(names, peer.FQDN)
+				isNamespaced[peer.FQDN] = isNamespaced[peer.FQDN] || policy.KindNamespaced(p.Ref.Kind)
 			}
 		}
 	}
-	slices.SortFunc(names, policy.FQDNSelector.Compare)
-	for _, name := range slices.Compact(names) {
-		key := linkWith(t.clients, w, Peer{Kind: DNSName, Name: strings.TrimSuffix(name.String(), ".")}, Via{})
+	for _, name := range slices.SortedFunc(maps.Keys(isNamespaced), policy.FQDNSelector.Compare) {
+		peer := Peer{Kind: DNSName, Name: strings.TrimSuffix(name.String(), "."), ClusterWide: !isNamespaced[name]}
+		key := linkWith(t.clients, w, peer, Via{})
 		for _, open := range t.openAt(t.clients, w.groups, ranges, sampleOf(name)) {
 			all.add(key, open...)
 		}

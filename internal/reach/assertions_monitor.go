@@ -1,0 +1,147 @@
+package reach
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"maps"
+	"slices"
+	"strings"
+	"sync/atomic"
+
+	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/fsm/replay"
+	"github.com/varve-net/varve/internal/kit/assertion"
+	"github.com/varve-net/varve/internal/kit/timeline"
+	"github.com/varve-net/varve/internal/x/phrase"
+	"github.com/varve-net/varve/internal/x/socket"
+	"github.com/varve-net/varve/log"
+	"github.com/varve-net/varve/log/eventpb"
+)
+
+// monitorSpan is how many events a monitor follows before it begins again. Then its state shares the log's rows again, and its
+// timelines forget the past.
+const monitorSpan = 200_000
+
+// monitor checks each change against the assertions. It replays the log into a state of its own, so no append waits for it.
+type monitor struct {
+	log interface {
+		replay.Reader
+		View() fsm.View
+	}
+	tunnelPort uint16
+	logger     *slog.Logger
+
+	seen    fsm.View // of the last round
+	began   log.Revision
+	state   *fsm.State // nil while there is no assertion
+	checker *assertion.Checker
+	batch   batch
+	counts  map[fsm.EndpointRef]uint64
+
+	last atomic.Pointer[monitored]
+}
+
+// monitored is the result of a round.
+type monitored struct {
+	revision log.Revision
+	statuses []assertion.Status
+	// counts says how often each assertion has begun to be violated.
+	counts map[fsm.EndpointRef]uint64
+}
+
+// round checks the changes since the last one. Before the first round, the caller must set m.seen.
+func (m *monitor) round(ctx context.Context) {
+	head := m.log.View()
+	if !head.HasAssertions() {
+		m.seen, m.state, m.checker, m.counts = head, nil, nil, nil
+		m.last.Store(nil)
+		return
+	}
+	if m.state == nil || m.seen.Revision()-m.began > monitorSpan {
+		m.begin(m.seen)
+	} else if head.Revision() == m.seen.Revision() {
+		return
+	}
+	if err := m.follow(ctx, head.Revision()); err != nil {
+		if ctx.Err() != nil {
+			return
+		}
+		m.logger.Warn("some changes were not checked against the assertions", "after", m.seen.Revision(), "until", head.Revision(), "error", err)
+		m.begin(head)
+	}
+	m.checker.Step(m.state, head.TimeNS())
+	maps.DeleteFunc(m.counts, func(ref fsm.EndpointRef, _ uint64) bool {
+		_, exists := head.Assertion(ref)
+		return !exists
+	})
+	m.seen = head
+	m.last.Store(&monitored{head.Revision(), m.checker.Statuses(), maps.Clone(m.counts)})
+}
+
+// begin starts from a state. What is violated there counts only for the first start.
+func (m *monitor) begin(view fsm.View) {
+	isFirst := m.state == nil
+	m.state, m.began = fsm.Resume(view), view.Revision()
+	m.checker = assertion.NewChecker(timeline.NewEvaluator(m.tunnelPort))
+	if isFirst {
+		m.counts, m.checker.OnViolation = map[fsm.EndpointRef]uint64{}, m.count
+	}
+	m.checker.Step(m.state, view.TimeNS())
+	m.checker.OnViolation = m.count
+}
+
+func (m *monitor) count(s assertion.Status) {
+	m.counts[s.Ref]++
+	m.logger.Warn("an assertion is violated", "assertion", s.Ref.String(), "by", s.Reason, "revision", m.state.Peek().Revision())
+}
+
+func (m *monitor) follow(ctx context.Context, last log.Revision) error {
+	err := replay.Observe(ctx, m.log, last, m.state, func(next *log.Record, e *eventpb.Event) error {
+		if !m.batch.continues(next, e) {
+			m.checker.Step(m.state, m.state.Peek().TimeNS())
+		}
+		return nil
+	})
+	if err == nil && m.state.Peek().Revision() != last {
+		return errors.New("the history lacks them")
+	}
+	return err
+}
+
+// status is the line of `varve status`. It needs no round.
+func (m *monitor) status(context.Context) (string, error) {
+	view, last := m.log.View(), m.last.Load()
+	if last != nil && last.revision == view.Revision() {
+		return statusText(last.statuses)
+	}
+	c := assertion.NewChecker(timeline.NewEvaluator(m.tunnelPort))
+	c.Step(timeline.Fixed(view), view.TimeNS())
+	return statusText(c.Statuses())
+}
+
+// namedInStatus is how many assertions the line names.
+const namedInStatus = 3
+
+func statusText(all []assertion.Status) (string, error) {
+	names := map[assertion.State][]string{}
+	for _, s := range all {
+		names[s.State] = append(names[s.State], fmt.Sprintf("%s (%s)", s.Ref, s.Reason))
+	}
+	var parts []string
+	for _, state := range slices.Backward(assertion.States) {
+		if state != assertion.Kept && names[state] != nil {
+			parts = append(parts, fmt.Sprintf("%s: %s", state, phrase.List(names[state], namedInStatus)))
+		}
+	}
+	switch text := strings.Join(parts, "; "); {
+	case names[assertion.Violated] != nil:
+		return "", fmt.Errorf("%s; `varve assertion check` names the change and its undo", text)
+	case parts != nil:
+		return socket.Warning + text + "; see `varve assertion check`", nil
+	case len(all) > 0:
+		return fmt.Sprint(len(all), " kept"), nil
+	}
+	return "", nil
+}
