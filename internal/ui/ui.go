@@ -29,6 +29,7 @@ var (
 	readMethods = []string{
 		"AgentService/Status", "TrafficService/Timeline", "TrafficService/Map", "TrafficService/Explain", "AuditService/Replay",
 		"AuditService/Why", "FlowService/Observe", "WorkloadService/Get", "OutageService/List",
+		"ReachService/List", "ReachService/CheckAssertions",
 	}
 	writeMethods = []string{"PolicyService/Apply"}
 )

@@ -3,7 +3,7 @@ import { call, list, ms, num, post } from "./api-call";
 import { asClient, asServer, logEvent, outsideClients, outsideServers, refusal, type LogEvent, type Refusal, type Silent } from "./api-common";
 import { volume, zoneVolume, type Volume, type ZoneVolume } from "./api-volume";
 
-export type Kind = "workload" | "name" | "outside" | "node" | "service";
+export type Kind = "workload" | "name" | "outside" | "node" | "service" | "hidden"; // hidden: workloads that a team may not see
 
 export interface Party {
   name: string; // "shop/web", "api.example.com", "world (clients)", "node one"

@@ -8,6 +8,7 @@ import { sketch } from "./geometry";
 import { choose, type Graph } from "./graph";
 import { scene, type Line, type Scene } from "./model";
 import { namespaceOf, timelineOf, trafficOf } from "./namespace";
+import { hopEnds, hops, including } from "./reach";
 import { checkLogin, limit, loginEnded, onlyNamespace, seesNamespace, server } from "./reader";
 import { chosen, show, view } from "./state";
 
@@ -81,7 +82,9 @@ export const picture = computed<Scene | null>(() => {
   const [t, better] = [traffic.value, corrections.value];
   if (!t) return null;
   const ways = t.ways.map((w) => withStall(better.has(w) ? { ...w, ...better.get(w) } : w));
-  return scene({ ...t, ways }, namespace.value ? partiesOf(namespace.value, ways) : parties.value);
+  const spots = namespace.value ? partiesOf(namespace.value, ways) : parties.value;
+  const present = [...t.parties, ...hopEnds.value.filter((p) => p.kind !== "workload" || !parties.value.some((k) => k.name === p.name))];
+  return scene({ ...t, ways, parties: present }, including(spots, hopEnds.value, parties.value));
 });
 
 /** latest runs a task for the newest wish, one at a time. While the slider moves, there are more wishes than answers, so older ones are skipped. */
@@ -158,7 +161,7 @@ function rearrange(): (() => void) | undefined {
   const [s, v, at] = [picture.value, chosen(), place.value.at];
   if (!s) return;
   const lines = new Set(v.whatIf ? supposed.value?.keys() : v.from ? [`${v.from} ${v.to}`] : []);
-  const graph = choose(s, { ns: v.ns, party: v.party, all: v.all, lines });
+  const graph = choose(s, { ns: v.ns, party: v.party, all: v.all, lines, hops: hops.value });
   if (at !== lastAt) [lastAt, restsAt] = [at, performance.now() + 700];
   const wait = setTimeout(() => arrange(graph), restsAt - performance.now());
   return () => clearTimeout(wait);

@@ -3,6 +3,7 @@
 import { outsideClients } from "./api-common";
 import type { Line, Scene, Spot } from "./model";
 import { touches } from "./namespace";
+import type { Hop } from "./reach";
 
 /** Box is one spot, or all spots of a namespace that have no box of their own. */
 export interface Box {
@@ -35,6 +36,7 @@ export interface Wish {
   party: string;
   all: boolean;
   lines: Set<string>; // these must be on the map
+  hops: Hop[]; // these too, each with its own link and boxes, even without traffic
 }
 
 /** What a person can still read in one window. The server's limits are higher. */
@@ -82,11 +84,12 @@ export function choose(scene: Scene, wish: Wish): Graph {
   const lines = sorted.filter((k) => !k.common || wish.all || urgency(k));
   const folding = workloads.length > most.workloads;
   const reduced = folding || lines.length > most.lines;
+  const hopEnds = wish.hops.flatMap((h) => [h.from.name, h.to.name]);
 
   if (reduced && scene.byName.has(wish.party)) {
     const own = sorted.filter((k) => ends(k).includes(wish.party)).slice(0, most.neighbours);
-    const shown = new Set([wish.party, ...own.flatMap(ends)]);
-    return { focus: wish.party, reduced, ...assemble(scene.spots, shown, merge(own, (name) => name), []) };
+    const shown = new Set([wish.party, ...own.flatMap(ends), ...hopEnds]);
+    return { focus: wish.party, reduced, ...assemble(scene.spots, shown, withHops(merge(own, (name) => name), wish.hops), []) };
   }
 
   const open = !folding ? "" : namespaces.length === 1 ? namespaces[0]! : namespaces.includes(wish.ns) ? wish.ns : "";
@@ -95,6 +98,7 @@ export function choose(scene: Scene, wish: Wish): Graph {
   const named = [...new Set([...near.flatMap(ends), ...workloads.map((s) => s.name)])];
   const shown = new Set([
     ...urgent.flatMap(ends),
+    ...hopEnds,
     ...named.filter((name) => name === outsideClients), // the folded box for the outside is one of servers
     ...named.filter((name) => !nsOf(name)).slice(0, most.outside),
     ...(folding ? named.filter((name) => open && nsOf(name) === open).slice(0, most.opened) : workloads.map((s) => s.name)),
@@ -108,11 +112,17 @@ export function choose(scene: Scene, wish: Wish): Graph {
   const busiest = new Set(new Map(merged.toReversed().flatMap((l) => ends(l).map((id) => [id, l] as const))).values());
   const rank = (l: Link) => (first.has(l.id) ? 3 : before?.has(l.id) ? 2 : busiest.has(l) ? 1 : 0);
   const room = !folding ? most.lines : urgent.length + (open ? most.linesOfOpened : Math.min(most.namespaces, 12 + namespaces.length));
-  const links = merged.sort((a, b) => rank(b) - rank(a)).slice(0, room);
+  const links = withHops(merged.sort((a, b) => rank(b) - rank(a)).slice(0, room), wish.hops);
   const linked = new Set(links.flatMap(ends));
   for (const name of shown) if (reduced && !nsOf(name) && !linked.has(name)) shown.delete(name);
   shownBefore.set(focus, new Set(links.map((l) => l.id)));
   return { focus, reduced, ...assemble(scene.spots, shown, links, open ? [open] : namespaces.slice(0, most.namespaces)) };
+}
+
+/** withHops adds a link for each hop that has none. */
+function withHops(links: Link[], hops: Hop[]): Link[] {
+  const missing = hops.filter((h) => h.from.name !== h.to.name && !links.some((l) => l.id === h.id));
+  return [...links, ...missing.map((h) => ({ id: h.id, from: h.from.name, to: h.to.name, port: h.port, lines: known.has(h.id) ? [h.id] : [] }))];
 }
 
 /** merge makes one link of all lines between the same boxes. The busiest links come first. */

@@ -5,7 +5,9 @@ import { camera, drag, fitMap, size, wheel, zoomBy } from "./camera";
 import { arranged, picture, selected, supposed } from "./data";
 import { draw, fontSize, label, portRows, portWidth, tip, type Drawing, type Rect, type Route } from "./geometry";
 import type { Box, Graph, Link } from "./graph";
+import { Hops } from "./hops";
 import type { Line, Scene, Standing } from "./model";
+import { hops } from "./reach";
 import { limit, onlyNamespace, seesNamespace } from "./reader";
 import { chosen, nothing, show } from "./state";
 import { count, fit, full } from "./text";
@@ -52,18 +54,20 @@ export function Picture() {
   const drawing = useMemo(() => (a?.graph.boxes.length && w && h ? draw(a.graph, a.plan, w, h) : null), [a, w, h]);
   const strokes = s && a && drawing ? strokesOf(s, a.graph, drawing) : [];
   const roles = rolesOf(strokes);
+  const badged = strokes.filter((k) => order[k.look] > order.ok);
   const common = s?.lines.filter((l) => l.common).length ?? 0;
   return (
     <main id="map">
       <div class="window" ref={frame} onPointerMove={hover} onPointerLeave={() => (hint.value = null)}>
         {s && a && drawing && (
-          <svg width={w} height={h} class={v.from || v.party || v.whatIf ? "quiet" : ""} role="group" aria-label="Connections between workloads" onWheel={wheel} onPointerDown={drag} onPointerMove={drag}>
+          <svg width={w} height={h} class={v.from || v.party || v.whatIf || hops.value.length ? "quiet" : ""} role="group" aria-label="Connections between workloads" onWheel={wheel} onPointerDown={drag} onPointerMove={drag}>
             <Lens scale={drawing.scale}>
               {drawing.frames.map((f) => <rect key={f.ns} class="region" x={f.x} y={f.y} width={f.w} height={f.h} rx={9} />)}
               <g>{strokes.map((k) => <LineView key={k.link.id} {...k} />)}</g>
               {drawing.frames.map((f) => <text key={f.ns} class="ns" x={f.x + 12} y={f.y + 14}>{fit(f.ns, f.w - 20, 12)}</text>)}
               {a.graph.boxes.map((b) => <BoxView key={b.id} box={b} at={drawing.boxes.get(b.id)!} scene={s} framed={drawing.frames.length > 0} roles={roles.get(b.id) ?? ""} />)}
-              <g>{strokes.map((k) => order[k.look] > order.ok && <Badge key={k.link.id} {...k} />)}</g>
+              <Hops drawing={drawing} badges={new Set(badged.map((k) => k.link.id))} />
+              <g>{badged.map((k) => <Badge key={k.link.id} {...k} />)}</g>
             </Lens>
           </svg>
         )}
@@ -103,7 +107,7 @@ function Reduced({ graph, strokes }: { graph: Graph; strokes: Stroke[] }) {
     <p class="reduced">
       {(party || (ns && !onlyNamespace.value)) && <button onClick={() => show({ ...nothing, ns: party ? ns : "" }, true)}>← {party && ns ? ns : "All namespaces"}</button>}
       {graph.focus === party
-        ? `Only the connections of ${party}.`
+        ? `Only the connections of ${party}${hops.value.length ? ", and the paths to it" : ""}.`
         : `Broken and busy lines only: ${full(drawn)} of ${full(picture.value!.lines.length)} connections. Click ${folded ? "a namespace to open it, or " : ""}a workload for its lines.`}
     </p>
   );
@@ -198,7 +202,7 @@ export const Legend = () => (
   </ul>
 );
 
-/** rolesOf returns the CSS classes for the boxes at the ends of highlighted lines. */
+/** rolesOf returns the CSS classes for the boxes at the ends of highlighted lines and hops. */
 function rolesOf(strokes: Stroke[]): Map<string, string> {
   const roles = new Map<string, string>();
   const add = (id: string, role: string) => roles.set(id, `${roles.get(id) ?? ""} ${role}`);
@@ -209,6 +213,7 @@ function rolesOf(strokes: Stroke[]): Map<string, string> {
       [link.from, link.to].forEach((id) => add(id, "end"));
     }
   }
+  for (const hop of hops.value) [hop.from, hop.to].forEach((p) => add(p.name, "related reached"));
   return roles;
 }
 

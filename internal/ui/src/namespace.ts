@@ -16,7 +16,7 @@ export function trafficOf(t: Traffic, ns: string): Traffic {
 }
 
 /** The streams of objects in a namespace: "policy/cnp/shop/db", "service/shop/web", "namespace/shop". */
-const namespacedStream = /^(?:policy\/[^/]+|endpoint|service|backends|export|dns)\/([^/]+)\/|^namespace\/(.+)/;
+const namespacedStream = /^(?:policy\/[^/]+|endpoint|service|backends|export|dns|assertion)\/([^/]+)\/|^namespace\/(.+)/;
 
 /** concerns is true for the changes in a namespace, and for cluster-wide policies and restores. */
 function concerns(e: LogEvent, ns: string): boolean {

@@ -3,6 +3,7 @@ import type { Source } from "./api-common";
 import type { Request } from "./api-flows";
 import type { Way } from "./api-traffic";
 import { explain, type Explanation } from "./api-why";
+import { anyViolated, Assertions } from "./assertions";
 import { Close, Command, Copy, Name, ShowFlows } from "./buttons";
 import { cases, causeIn, causeOf, causesIn, explained, explanationOf, undecided } from "./causes";
 import { Changes } from "./changes";
@@ -84,7 +85,7 @@ function Overview() {
   const failing = s.lines.filter((l) => l.standing === "failing" && !isListed(l)).sort((a, b) => b.count - a.count);
   const over = s.lines.flatMap((l) => l.ways.filter((w) => w.over).map((way) => ({ l, way }))).sort((a, b) => b.way.since - a.way.since);
   const nothingSeen = s.lines.length === 0;
-  const whole = traffic.value!.emptyServices.length ? "No recorded connection is broken" : "Nothing is broken";
+  const whole = traffic.value!.emptyServices.length || anyViolated() ? "No recorded connection is broken" : "Nothing is broken";
   const hasStalls = s.lines.some((l) => l.ways.some((w) => w.stalls > 0));
   const calm = failing.length ? "Some allowed connections fail" : hasStalls ? "Some transfers have stalled" : nothingSeen ? "No flows are recorded" : whole;
   const at = view.value.at || now();
@@ -122,6 +123,7 @@ function Overview() {
       )}
       <Outages />
       <ServiceCards />
+      <Assertions />
       {failing.length > 0 && (
         <>
           <h2 id="failing">Allowed, but failing <small>in {counted()}</small></h2>

@@ -14,6 +14,8 @@ export interface View {
   to: string;
   port: string;
   party: string; // selected workload
+  paths: boolean; // show the paths from the internet to the selected workload
+  assertion: string; // selected assertion
   ns: string; // chosen namespace; "": all
   whatIf: boolean;
   all: boolean; // also show common lines, such as DNS
@@ -22,7 +24,7 @@ export interface View {
   theme: "" | "dark" | "light"; // "": as in the system's settings
 }
 
-const none: View = { at: 0, range: 3600, end: 0, from: "", to: "", port: "", party: "", ns: "", whatIf: false, all: false, table: false, filters: noFilters, theme: "" };
+const none: View = { at: 0, range: 3600, end: 0, from: "", to: "", port: "", party: "", paths: false, assertion: "", ns: "", whatIf: false, all: false, table: false, filters: noFilters, theme: "" };
 
 export const ranges: [number, string][] = [
   [900, "15 min"],
@@ -45,6 +47,8 @@ function read(hash: string): View {
     to: asServer(p.get("to") ?? ""),
     port: p.get("port") ?? "",
     party: asServer(p.get("party") ?? ""),
+    paths: p.has("paths"),
+    assertion: p.get("assertion") ?? "",
     ns: p.get("ns") ?? "",
     whatIf: p.has("whatif"),
     all: p.has("all"),
@@ -61,7 +65,8 @@ export function write(v: View): string {
   add("at", v.at ? new Date(v.at).toISOString() : "");
   add("end", v.end ? new Date(v.end).toISOString() : "");
   add("range", v.range === none.range ? "" : String(v.range));
-  for (const key of ["from", "to", "port", "party", "ns", "theme"] as const) add(key, v[key]);
+  for (const key of ["from", "to", "port", "party", "assertion", "ns", "theme"] as const) add(key, v[key]);
+  if (v.paths) parts.push("paths");
   if (v.whatIf) parts.push("whatif");
   if (v.all) parts.push("all");
   if (v.table) parts.push("flows");
@@ -89,7 +94,7 @@ export function show(change: Partial<View>, step = false): void {
   view.value = next;
 }
 
-export const nothing = { from: "", to: "", port: "", party: "", whatIf: false };
+export const nothing = { from: "", to: "", port: "", party: "", paths: false, assertion: "", whatIf: false };
 
 addEventListener("popstate", () => (view.value = read(location.hash)));
 addEventListener("hashchange", () => (view.value = read(location.hash)));

@@ -3,6 +3,7 @@ import { useEffect, useState } from "preact/hooks";
 import type { Source } from "./api-common";
 import { getWorkload, type Pods } from "./api-workload";
 import { Close, Command, Name, ShowFlows } from "./buttons";
+import { Clients, Paths, PathsButton } from "./clients";
 import { Code, difference } from "./code";
 import { namespace, picture, seconds, traffic } from "./data";
 import type { Line, Spot } from "./model";
@@ -20,21 +21,23 @@ export function SpotPanel({ spot }: { spot: Spot }) {
   const isPeer = ns !== "" && namespaceOf(spot.name) !== ns;
   const foreign = isForeign(spot.name);
   const hasDetails = spot.kind === "workload" && !foreign;
-  const pods = foreign ? "a workload" : spot.pods === 1 ? "1 pod" : `${spot.pods} pods`;
-  const kinds = { workload: pods, name: "DNS name", outside: "outside the cluster", node: "a node", service: "the address of a service" };
+  const pods = foreign || !spot.pods ? "a workload" : spot.pods === 1 ? "1 pod" : `${spot.pods} pods`;
+  const kinds = { workload: pods, name: "DNS name", outside: "outside the cluster", node: "a node", service: "the address of a service", hidden: "you may not see their names" };
   return (
     <>
       <div class="top"><small>{spot.gone ? "not there at this moment" : kinds[spot.kind]}</small><Close /></div>
       <h1><Name of={spot.name} /></h1>
       {foreign && <p>It belongs to another namespace. You see only its name, and its connections with yours.</p>}
       {!foreign && isPeer && <p>Only its connections with {ns} are shown.</p>}
-      <div class="acts"><ShowFlows /></div>
+      <div class="acts"><ShowFlows />{hasDetails && <PathsButton />}</div>
+      {hasDetails && <Paths name={spot.name} />}
       {hasDetails && <Details key={spot.name} name={spot.name} />}
       <Lines title="Called by" lines={callers} other="from" />
       <Lines title="Calls" lines={calls} other="to" />
       {callers.length + calls.length === 0 && <><h2>Connections</h2><p>It had none in the {long(seconds() * 1000)} before this moment.</p></>}
       {hasDetails && (
         <>
+          <Clients name={spot.name} />
           <h2>Ask the same in a shell</h2>
           <Command text={`varve observe --since ${Math.round(seconds() / 60)}m --pod ${spot.name}`} />
         </>
