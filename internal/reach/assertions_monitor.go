@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"sync/atomic"
+	"time"
 
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/fsm/replay"
@@ -24,6 +25,14 @@ import (
 // timelines forget the past.
 const monitorSpan = 200_000
 
+// A burst of appends must not wait for the processor. So a round stops after roundTime, unless the monitor has been behind
+// for longer than patience. It looks at the clock after each chunk of events.
+const (
+	roundTime = 50 * time.Millisecond
+	patience  = time.Minute
+	chunk     = 256
+)
+
 // monitor checks each change against the assertions. It replays the log into a state of its own, so no append waits for it.
 type monitor struct {
 	log interface {
@@ -33,7 +42,8 @@ type monitor struct {
 	tunnelPort uint16
 	logger     *slog.Logger
 
-	seen    fsm.View // of the last round
+	seen    fsm.View // of the last round that has caught up
+	seenAt  time.Time
 	began   log.Revision
 	state   *fsm.State // nil while there is no assertion
 	checker *assertion.Checker
@@ -54,20 +64,22 @@ type monitored struct {
 // round checks the changes since the last one. Before the first round, the caller must set m.seen.
 func (m *monitor) round(ctx context.Context) {
 	head := m.log.View()
-	if !head.HasAssertions() {
+	switch {
+	case !head.HasAssertions():
 		m.seen, m.state, m.checker, m.counts = head, nil, nil, nil
 		m.last.Store(nil)
 		return
-	}
-	if m.state == nil || m.seen.Revision()-m.began > monitorSpan {
+	case m.state == nil:
 		m.begin(m.seen)
-	} else if head.Revision() == m.seen.Revision() {
+	case head.Revision() == m.seen.Revision():
+		m.seenAt = time.Now()
 		return
 	}
-	if err := m.follow(ctx, head.Revision()); err != nil {
-		if ctx.Err() != nil {
-			return
-		}
+	isCurrent, err := m.follow(ctx, head.Revision())
+	switch {
+	case ctx.Err() != nil, err == nil && !isCurrent:
+		return
+	case err != nil:
 		m.logger.Warn("some changes were not checked against the assertions", "after", m.seen.Revision(), "until", head.Revision(), "error", err)
 		m.begin(head)
 	}
@@ -76,14 +88,17 @@ func (m *monitor) round(ctx context.Context) {
 		_, exists := head.Assertion(ref)
 		return !exists
 	})
-	m.seen = head
+	m.seen, m.seenAt = head, time.Now()
 	m.last.Store(&monitored{head.Revision(), m.checker.Statuses(), maps.Clone(m.counts)})
+	if head.Revision()-m.began > monitorSpan {
+		m.begin(head)
+	}
 }
 
 // begin starts from a state. What is violated there counts only for the first start.
 func (m *monitor) begin(view fsm.View) {
 	isFirst := m.state == nil
-	m.state, m.began = fsm.Resume(view), view.Revision()
+	m.state, m.began, m.seenAt = fsm.Resume(view), view.Revision(), time.Now()
 	m.checker = assertion.NewChecker(timeline.NewEvaluator(m.tunnelPort))
 	if isFirst {
 		m.counts, m.checker.OnViolation = map[fsm.EndpointRef]uint64{}, m.count
@@ -97,17 +112,27 @@ func (m *monitor) count(s assertion.Status) {
 	m.logger.Warn("an assertion is violated", "assertion", s.Ref.String(), "by", s.Reason, "revision", m.state.Peek().Revision())
 }
 
-func (m *monitor) follow(ctx context.Context, last log.Revision) error {
-	err := replay.Observe(ctx, m.log, last, m.state, func(next *log.Record, e *eventpb.Event) error {
+// follow replays events towards a revision, and reports whether it has reached it.
+func (m *monitor) follow(ctx context.Context, last log.Revision) (bool, error) {
+	step := func(next *log.Record, e *eventpb.Event) error {
 		if !m.batch.continues(next, e) {
 			m.checker.Step(m.state, m.state.Peek().TimeNS())
 		}
 		return nil
-	})
-	if err == nil && m.state.Peek().Revision() != last {
-		return errors.New("the history lacks them")
 	}
-	return err
+	for began := time.Now(); m.state.Peek().Revision() < last; {
+		if time.Since(began) > roundTime && time.Since(m.seenAt) < patience {
+			return false, nil
+		}
+		to := min(last, m.state.Peek().Revision()+chunk)
+		if err := replay.Observe(ctx, m.log, to, m.state, step); err != nil {
+			return false, err
+		}
+		if m.state.Peek().Revision() != to {
+			return false, errors.New("the history lacks them")
+		}
+	}
+	return true, nil
 }
 
 // status is the line of `varve status`. It needs no round.

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/kit/assertion"
 	"github.com/varve-net/varve/internal/kit/past"
 	"github.com/varve-net/varve/internal/kit/timeline"
 	"github.com/varve-net/varve/internal/testkit/testevent"
@@ -150,31 +149,3 @@ func BenchmarkQuarter(b *testing.B) {
 	}
 }
 
-// BenchmarkAssertions checks each event of the quarter against 100 assertions, of all three kinds. Compare it with "replay" above.
-func BenchmarkAssertions(b *testing.B) {
-	q := newQuarter(b, 0)
-	first := log.Revision(len(q.records))
-	for w := range 100 {
-		q.Admin(&eventpb.Event{Payload: &eventpb.Event_AssertionSet{AssertionSet: &eventpb.AssertionSet{
-			Ref:    &eventpb.AssertionRef{Namespace: fmt.Sprint("ns", w%namespaces), Name: fmt.Sprint("app", w)},
-			Expect: eventpb.AssertionSet_Expect(1 + w%3),
-			From:   []string{fmt.Sprint("namespace:ns", (w+1)%namespaces)},
-			To:     fmt.Sprint("app", w),
-			Ports:  []string{"8080"},
-		}}})
-	}
-	const events = 100_000
-	q.grow(int(first) + events)
-	records := past.New(past.Config{Log: q, Cluster: "default"})
-	if _, err := records.View(b.Context(), first); err != nil {
-		b.Fatal(err)
-	}
-	for b.Loop() {
-		w := wholeLog(records)
-		w.period.first, w.also = first, assertion.NewChecker(w.evaluator).Step
-		if _, err := w.walk(b.Context()); err != nil {
-			b.Fatal(err)
-		}
-	}
-	b.ReportMetric(float64(b.Elapsed().Nanoseconds())/float64(b.N)/events, "ns/event")
-}

@@ -37,6 +37,7 @@ func (t *Timeline) followAll(view fsm.View, cause log.Revision) {
 		t.policies[p.Ref] = p.Policy
 		t.traits.learn(p.Policy)
 	}
+	t.traitCount = t.traits.count()
 	t.putAll(view, cause)
 	t.markAll(view, dirtyAll, cause)
 }
@@ -74,6 +75,9 @@ func (t *Timeline) followChange(view fsm.View, c fsm.Change) {
 
 // put looks at a pod again.
 func (t *Timeline) put(view fsm.View, ref fsm.EndpointRef, cause log.Revision) {
+	if !t.clients.mayHaveIn(ref.Namespace) && !t.servers.mayHaveIn(ref.Namespace) {
+		return
+	}
 	e, _ := view.Endpoint(ref)
 	t.putOn(t.clients, view, ref, e, cause)
 	old, had := t.servers.pods[ref]
@@ -94,6 +98,9 @@ func (t *Timeline) put(view fsm.View, ref fsm.EndpointRef, cause log.Revision) {
 }
 
 func (t *Timeline) putOn(s *side, view fsm.View, ref fsm.EndpointRef, e *fsm.Endpoint, cause log.Revision) bool {
+	if !s.mayHaveIn(ref.Namespace) {
+		return false
+	}
 	p := placement{view: view, traits: &t.traits, cause: cause}
 	other := t.clients
 	if s == t.clients {
@@ -123,6 +130,9 @@ func (t *Timeline) putAll(view fsm.View, cause log.Revision) {
 }
 
 func (t *Timeline) followPolicy(view fsm.View, ref policy.Ref, cause log.Revision) {
+	if policy.KindNamespaced(ref.Kind) && !t.clients.mayHaveIn(ref.Namespace) && !t.servers.mayHaveIn(ref.Namespace) {
+		return
+	}
 	var versions []*policy.Policy
 	if old := t.policies[ref]; old != nil {
 		versions = append(versions, old)
@@ -130,9 +140,11 @@ func (t *Timeline) followPolicy(view fsm.View, ref policy.Ref, cause log.Revisio
 	delete(t.policies, ref)
 	if p, ok := view.Policy(ref); ok {
 		t.policies[ref], versions = p.Policy, append(versions, p.Policy)
-		if t.traits.learn(p.Policy) {
-			t.putAll(view, cause)
-		}
+		t.traits.learn(p.Policy)
+	}
+	if t.traitCount != t.traits.count() {
+		t.traitCount = t.traits.count()
+		t.putAll(view, cause)
 	}
 	for _, p := range versions {
 		for i := range p.Specs {

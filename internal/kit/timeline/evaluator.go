@@ -29,6 +29,7 @@ type Evaluator struct {
 	verdicts    *verdict.Cache
 	view        fsm.View
 	hasView     bool
+	traits      traits
 	complements map[complementKey]*verdict.Openings
 }
 
@@ -39,7 +40,12 @@ type complementKey struct {
 
 // NewEvaluator returns an Evaluator. tunnelPort is as in [verdict.Question].
 func NewEvaluator(tunnelPort uint16) *Evaluator {
-	return &Evaluator{tunnelPort: tunnelPort, verdicts: verdict.NewCache(), complements: map[complementKey]*verdict.Openings{}}
+	return &Evaluator{
+		tunnelPort:  tunnelPort,
+		verdicts:    verdict.NewCache(),
+		traits:      traits{labelKeys: map[string]bool{}},
+		complements: map[complementKey]*verdict.Openings{},
+	}
 }
 
 // follow returns the View of a state, and makes it that of later verdicts.

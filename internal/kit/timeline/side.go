@@ -97,6 +97,18 @@ func newSide(d policy.Direction, end End) *side {
 	return s
 }
 
+// mayHaveIn is false if the end can have no pod of a namespace, whatever the state says.
+func (s *side) mayHaveIn(namespace string) bool {
+	switch s.end.Kind {
+	case OfWorkload, OfSelector:
+		return s.end.ref.Namespace == "" || s.end.ref.Namespace == namespace
+	case OfWorld, OfName, OfNode, OfAllNodes:
+		return false
+	default: // a Service may have backends in any namespace
+		return true
+	}
+}
+
 // mark notes that a change may concern some links of a workload.
 func (s *side) mark(w *workloadState, d dirt, cause log.Revision) {
 	if w.dirt == 0 {

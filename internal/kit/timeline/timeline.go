@@ -41,7 +41,8 @@ type Timeline struct {
 	position fsm.Position
 	meshed   bool
 	policies map[policy.Ref]*policy.Policy
-	traits   traits
+	// traitCount is the number of traits for which the sides have their groups.
+	traitCount int
 
 	clients, servers *side
 	exposed          map[fsm.ServiceRef]*exposure
@@ -65,7 +66,6 @@ func New(q Query, e *Evaluator) *Timeline {
 		query:         q,
 		Evaluator:     e,
 		policies:      map[policy.Ref]*policy.Policy{},
-		traits:        traits{labelKeys: map[string]bool{}},
 		clients:       newSide(policy.Egress, q.From),
 		servers:       newSide(policy.Ingress, q.To),
 		exposed:       map[fsm.ServiceRef]*exposure{},

@@ -14,11 +14,18 @@ import (
 type traits struct {
 	labelKeys map[string]bool // without their source
 	networks  []netip.Prefix  // the CIDRs that also match pods
+	last      *policy.Policy  // that was learned
 }
 
-// learn adds what a policy looks at, and reports whether something is new.
-func (x *traits) learn(p *policy.Policy) bool {
-	before := len(x.labelKeys) + len(x.networks)
+// count grows whenever learn finds something new.
+func (x *traits) count() int { return len(x.labelKeys) + len(x.networks) }
+
+// learn adds what a policy looks at.
+func (x *traits) learn(p *policy.Policy) {
+	if p == x.last { // each timeline of an Evaluator brings it
+		return
+	}
+	x.last = p
 	for _, spec := range p.Specs {
 		x.learnKeys(&spec.Subject)
 	}
@@ -30,7 +37,6 @@ func (x *traits) learn(p *policy.Policy) bool {
 			x.networks = append(x.networks, peer.CIDR)
 		}
 	}
-	return len(x.labelKeys)+len(x.networks) > before
 }
 
 func (x *traits) learnKeys(s *policy.Selector) {
