@@ -160,6 +160,21 @@ func (t *tables) lowestFree(r vip.Range, leftOut func(netip.Addr) bool) (netip.A
 // ServicesWithAddress returns the services that have a port at an address, sorted by namespace and name.
 func (v View) ServicesWithAddress(a netip.Addr) []*Service { return v.tables().servicesWith(a) }
 
+// ServiceWithin returns the service with the lowest address in a range.
+func (v View) ServiceWithin(p netip.Prefix) (found *Service, ok bool) {
+	first := p.Addr()
+	if first.IsUnspecified() { // node ports have it
+		first = first.Next()
+	}
+	tree(v.tables().claims).Ascend(frontendKey(first, 0, 0), func(key, service string) bool {
+		if p.Contains(netip.AddrFrom16([16]byte([]byte(key[:16]))).Unmap()) {
+			found, ok = lookup(v.tables().services, service)
+		}
+		return false
+	})
+	return found, ok
+}
+
 func (t *tables) servicesWith(a netip.Addr) (out []*Service) {
 	from := frontendKey(a, 0, 0)[:16]
 	var keys []string

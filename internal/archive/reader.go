@@ -18,6 +18,7 @@ import (
 
 	"github.com/varve-net/varve/internal/kit/past"
 	"github.com/varve-net/varve/log"
+	"github.com/varve-net/varve/log/witness"
 )
 
 // keptObjects is how many decoded objects a [Reader] keeps in memory.
@@ -99,6 +100,19 @@ func (r *Reader) Past() *past.Past {
 
 // Head implements [past.Log].
 func (r *Reader) Head() (log.Revision, log.Hash) { return r.newest.Revision, r.newest.Chain }
+
+// SignedHead returns the newest signed head of the log, or nil.
+func (r *Reader) SignedHead(ctx context.Context) (*witness.Head, error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	var objects []object
+	for _, p := range r.pieces {
+		if p.until == p.last { // else its head may be one of abandoned records
+			objects = append(objects, p.object)
+		}
+	}
+	return newestHead(ctx, r.c.Archive, objects)
+}
 
 // First implements [past.Log].
 func (r *Reader) First() log.Revision { return r.first }

@@ -128,6 +128,9 @@ func (s *Service) find(ctx context.Context, q query) (found facts, err error) {
 		failures = append(failures, r.Failures...)
 	}
 	found.rows, found.gaps = rowsOf(results[0], found.paths, q.hops), gaps.all(ctx, failures)
+	if ref := results[0].Overlooked; ref != nil {
+		found.gaps = append(found.gaps, overlookedGap(ctx, q, *ref))
+	}
 	if q.isDocument {
 		found.scope, found.policyChanges, found.assertions = scopeOf(q, results[0]), results[0].PolicyChanges, checker.Finish()
 	}
@@ -170,6 +173,9 @@ func (s *Service) checkExists(ctx context.Context, p period, field string, end t
 	}
 	if len(workloads) > 0 || !end.OnlyPods() {
 		return nil
+	}
+	if end.HasServicePorts() {
+		return apierr.NotFound("port: no pod was behind this port of %s; give one of the Service's own ports", end)
 	}
 	if p.sinceNS == p.untilNS && !p.isPresent {
 		return apierr.NotFound("%s: %s had no pod at that time; choose another time, or check the name", field, end)

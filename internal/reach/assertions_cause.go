@@ -135,11 +135,17 @@ func (s *Service) addUndos(ctx context.Context, p period, results []*assertion.R
 	return nil
 }
 
-// tryUndo returns the state after `varve undo`; nil if that would refuse.
+// tryUndo returns the state after `varve undo`; nil if that would refuse, or would bring another violation.
 func (s *Service) tryUndo(ctx context.Context, now fsm.View, revision log.Revision) (*fsm.View, error) {
 	after, err := s.Undo.StateAfter(ctx, now, revision)
 	if errors.Is(err, restore.ErrRefused) || errors.Is(err, log.ErrCompacted) {
 		return nil, nil
 	}
-	return &after, err
+	if err != nil {
+		return nil, err
+	}
+	if slices.ContainsFunc(assertion.Compare(now, after, s.TunnelPort), func(e assertion.Effect) bool { return len(e.Added) > 0 }) {
+		return nil, nil
+	}
+	return &after, nil
 }

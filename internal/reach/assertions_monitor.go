@@ -14,6 +14,7 @@ import (
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/fsm/replay"
 	"github.com/varve-net/varve/internal/kit/assertion"
+	"github.com/varve-net/varve/internal/kit/lagnote"
 	"github.com/varve-net/varve/internal/kit/timeline"
 	"github.com/varve-net/varve/internal/x/phrase"
 	"github.com/varve-net/varve/internal/x/socket"
@@ -66,7 +67,8 @@ func (m *monitor) round(ctx context.Context) {
 	head := m.log.View()
 	switch {
 	case !head.HasAssertions():
-		m.seen, m.state, m.checker, m.counts = head, nil, nil, nil
+		m.seen = head
+		m.state, m.checker = nil, nil
 		m.last.Store(nil)
 		return
 	case m.state == nil:
@@ -138,18 +140,19 @@ func (m *monitor) follow(ctx context.Context, last log.Revision) (bool, error) {
 // status is the line of `varve status`. It needs no round.
 func (m *monitor) status(context.Context) (string, error) {
 	view, last := m.log.View(), m.last.Load()
+	lagging := slices.Sorted(maps.Keys(lagnote.Behind(view)))
 	if last != nil && last.revision == view.Revision() {
-		return statusText(last.statuses)
+		return statusText(last.statuses, lagging)
 	}
 	c := assertion.NewChecker(timeline.NewEvaluator(m.tunnelPort))
 	c.Step(timeline.Fixed(view), view.TimeNS())
-	return statusText(c.Statuses())
+	return statusText(c.Statuses(), lagging)
 }
 
 // namedInStatus is how many assertions the line names.
 const namedInStatus = 3
 
-func statusText(all []assertion.Status) (string, error) {
+func statusText(all []assertion.Status, lagging []string) (string, error) {
 	names := map[assertion.State][]string{}
 	for _, s := range all {
 		names[s.State] = append(names[s.State], fmt.Sprintf("%s (%s)", s.Ref, s.Reason))
@@ -165,6 +168,9 @@ func statusText(all []assertion.Status) (string, error) {
 		return "", fmt.Errorf("%s; `varve assertion check` names the change and its undo", text)
 	case parts != nil:
 		return socket.Warning + text + "; see `varve assertion check`", nil
+	case len(all) > 0 && len(lagging) > 0:
+		return socket.Warning + fmt.Sprintf("%d kept in the log, but an older revision is in force on %s",
+			len(all), phrase.List(lagging, namedNodes)), nil
 	case len(all) > 0:
 		return fmt.Sprint(len(all), " kept"), nil
 	}

@@ -148,4 +148,3 @@ func BenchmarkQuarter(b *testing.B) {
 		})
 	}
 }
-

@@ -2,6 +2,7 @@ package reach
 
 import (
 	"cmp"
+	"context"
 
 	"connectrpc.com/connect"
 	"github.com/spf13/cobra"
@@ -43,7 +44,7 @@ The exit code is 0, or 4 if varve could not see all of the period.`,
   varve audit reach --to namespace:shop --since 90d -o html`,
 		Args: cmdline.NoArgs,
 		RunE: conn.WithClient(func(c *api.Client, cmd *cobra.Command, _ []string) error {
-			if err := askForDocument(conn, out, heads, &req); err != nil {
+			if err := askForDocument(cmd.Context(), conn, out, heads, &req); err != nil {
 				return err
 			}
 			resp, err := c.Reach.List(cmd.Context(), connect.NewRequest(&req))
@@ -62,7 +63,7 @@ The exit code is 0, or 4 if varve could not see all of the period.`,
 	flags := cmd.Flags()
 	flags.StringVar(&req.To, "to", "", "servers: "+timeline.EndSyntax+" (default anybody)")
 	flags.StringVar(&req.From, "from", "", "clients: as --to, but no DNS name (default anybody)")
-	flags.StringVar(&req.Port, "port", "", "only this port of the servers: 5432 (TCP), 53/udp, 8/icmp, or gre for all protocols without ports")
+	flags.StringVar(&req.Port, "port", "", "only this port of the servers or the Service: 5432 (TCP), 53/udp, 8/icmp, or gre for all without ports")
 	flags.Var(cmdline.FirstMomentFlag(out, &req.Since), "since", "from this revision or time on (default the whole log): "+cmdline.MomentHelp)
 	flags.Var(cmdline.MomentFlag(out, &req.Until), "until", "up to this revision or time (default now)")
 	flags.Uint32Var(&req.Hops, "hops", 1, "the most connections in a path, up to 8")
@@ -77,7 +78,9 @@ The exit code is 0, or 4 if varve could not see all of the period.`,
 }
 
 // askForDocument completes a request if the output format is that of a document.
-func askForDocument(conn *connection.Connection, out *output.Printer, heads *witnessflag.Flag, req *varvev1.ListReachRequest) (err error) {
+func askForDocument(
+	ctx context.Context, conn *connection.Connection, out *output.Printer, heads *witnessflag.Flag, req *varvev1.ListReachRequest,
+) (err error) {
 	req.Document = out.Format == formatHTML || out.Format == formatCSV
 	switch {
 	case len(heads.Given) > 0 && !req.Document:
@@ -85,7 +88,7 @@ func askForDocument(conn *connection.Connection, out *output.Printer, heads *wit
 	case len(heads.Given) > 0:
 		req.Witnesses, err = heads.Lines()
 	case req.Document:
-		req.Witnesses, err = conn.StoredHeads()
+		req.Witnesses, err = conn.StoredHeads(ctx)
 	}
 	return err
 }

@@ -160,9 +160,13 @@ func (p printer) showViolations(all []*varvev1.AssertionResult) {
 
 // assertionCounts returns such words as "2 assertions kept, 1 violated".
 func assertionCounts(all []*varvev1.AssertionResult) string {
-	counts := map[assertion.State]int{}
+	worst := map[string]int{} // of all versions of each assertion, as an index of assertion.States
 	for _, a := range all {
-		counts[assertion.State(a.State)]++
+		worst[a.Name] = max(worst[a.Name], slices.Index(assertion.States, assertion.State(a.State)))
+	}
+	counts := map[assertion.State]int{}
+	for _, state := range worst {
+		counts[assertion.States[state]]++
 	}
 	var parts []string
 	for _, state := range assertion.States {

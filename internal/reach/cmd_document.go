@@ -191,9 +191,19 @@ func changeSection(all []*varvev1.AuditEvent) section {
 }
 
 func gapSection(report finding.Report) section {
-	s := section{name: "gap", title: "What varve could not see", empty: "varve could see all of the period.", columns: []string{"name", "text"}}
+	s := section{
+		name:    "gap",
+		title:   "What varve could not see",
+		empty:   "varve could see all of the period.",
+		columns: []string{"name", "text"},
+	}
 	for _, g := range report.Gaps {
 		s.add(string(g.Kind), finding.Text(g))
+	}
+	for _, f := range report.Findings {
+		if g, isGap := f.(finding.Gap); isGap && g.Kind == finding.RecordGap {
+			s.add(string(g.Kind), finding.Text(g))
+		}
 	}
 	for _, f := range finding.In(report.Findings, finding.Caveat) {
 		s.add("assumption", finding.Text(f))

@@ -22,7 +22,8 @@ func TestUsersTextStaysText(t *testing.T) {
 	}
 	d := newDocument(&varvev1.ListReachRequest{To: markup}, r, finding.Report{})
 	var page, table bytes.Buffer
-	if err := d.writeHTML(&page); err != nil || strings.Contains(page.String(), "<script") || !strings.Contains(page.String(), "&lt;script&gt;") {
+	err := d.writeHTML(&page)
+	if err != nil || strings.Contains(page.String(), "<script") || !strings.Contains(page.String(), "&lt;script&gt;") {
 		t.Errorf("%v:\n%s", err, &page)
 	}
 	if err := d.writeCSV(&table); err != nil {

@@ -77,7 +77,7 @@ func (s *Service) signedHead(ctx context.Context, p period, lines []string) (*va
 	})
 	now := s.States.Log.View()
 	if err := s.States.Past.CheckChain(ctx, now, h.Revision, h.Chain, h.SignedNS); err != nil {
-		return nil, apierr.FailedPrecondition("the head that node %s has signed does not confirm this log: %v; see `varve log verify`", h.Node, err)
+		return nil, apierr.FailedPrecondition("the signed head of node %s does not confirm this log: %v; see `varve log verify`", h.Node, err)
 	}
 	if !witnesses.IsKeyKnown(now, h) {
 		return nil, apierr.FailedPrecondition("the log lacks the key %s of the head of revision %d; give another head", h.KeyID(), h.Revision)

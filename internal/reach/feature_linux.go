@@ -9,6 +9,7 @@ import (
 	"github.com/varve-net/varve/internal/kit/lagnote"
 	"github.com/varve-net/varve/internal/kit/metrics"
 	"github.com/varve-net/varve/internal/kit/node"
+	"github.com/varve-net/varve/internal/x/socket"
 	"github.com/varve-net/varve/internal/x/timing"
 	"github.com/varve-net/varve/log"
 )
@@ -45,7 +46,7 @@ func (a *agent) serveAgent(ctx context.Context, n *node.Agent) error {
 func (a *agent) serve(_ context.Context, n *node.Agent) error {
 	m := &monitor{log: n.Log, tunnelPort: uint16(n.API.TunnelPort), logger: n.Logger}
 	a.monitor = m
-	n.AddStatusLine("assertions", m.status)
+	n.AddStatusLine(socket.AssertionsCheck, m.status)
 	if !n.Votes {
 		return nil
 	}

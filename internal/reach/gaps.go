@@ -3,11 +3,13 @@ package reach
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"slices"
 	"strings"
 
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/fsm/recorded"
+	"github.com/varve-net/varve/internal/kit/api/access"
 	"github.com/varve-net/varve/internal/kit/api/states"
 	"github.com/varve-net/varve/internal/kit/past"
 	"github.com/varve-net/varve/internal/kit/timeline"
@@ -92,4 +94,14 @@ func (g *gapFinder) all(ctx context.Context, failures []timeline.Failure) []find
 	}
 	slices.SortStableFunc(all, func(a, b finding.Gap) int { return cmp.Compare(a.TimeNS, b.TimeNS) })
 	return all
+}
+
+// overlookedGap says that the servers of a query have an address of a Service.
+func overlookedGap(ctx context.Context, q query, ref fsm.ServiceRef) finding.Gap {
+	name := ref.String()
+	if !access.LimitFrom(ctx).Sees(ref.Namespace, q.untilNS) {
+		name = "NAMESPACE/NAME"
+	}
+	detail := fmt.Sprintf("connections to the Services in %s; ask about service:%s", q.To, name)
+	return finding.Gap{Kind: finding.UnjudgedPeriod, TimeNS: q.sinceNS, UntilNS: q.untilNS, Detail: detail}
 }

@@ -141,7 +141,7 @@ func (found lags) lateNodes(r *timeline.Row) (all []*varvev1.LateNode) {
 func (found lags) atBeginning(p period) []finding.Gap {
 	var nodes []string
 	for _, l := range found.all {
-		if l.delays(timeline.Stamp{Revision: p.first, TimeNS: p.sinceNS}) {
+		if l.Confirmed < p.first && (l.untilNS == notYet || l.untilNS > p.sinceNS) {
 			nodes = append(nodes, l.Node)
 		}
 	}

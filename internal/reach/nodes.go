@@ -49,8 +49,8 @@ func (s *Service) askNodes(ctx context.Context, p period, rows []*timeline.Row, 
 		return finding.Of(finding.Gap{Kind: finding.UseUnknown, Detail: apierr.Message(err)}), nil
 	}
 	out.Coverage = covered
-	uses.fill(out.Rows, covered)
-	return append(finding.Of(coverage.Gaps(covered)...), coverage.Findings(covered)...), nil
+	gaps := append(coverage.Gaps(covered), uses.fill(rows, out.Rows, covered)...)
+	return append(finding.Of(gaps...), coverage.Findings(covered)...), nil
 }
 
 // Node implements ReachService.

@@ -53,10 +53,11 @@ func (s *Service) parse(ctx context.Context, req *varvev1.ListReachRequest) (q q
 	if err != nil {
 		return q, err
 	}
-	q.Ports, err = timeline.ParsePort(req.Port)
+	ports, err := timeline.ParsePort(req.Port)
 	if err != nil {
 		return q, apierr.Invalid("%v", err)
 	}
+	q.Query = q.WithPorts(ports)
 	q.period, err = s.period(ctx, req)
 	if err != nil {
 		return q, err

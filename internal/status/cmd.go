@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/hex"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -38,9 +39,9 @@ the exit code 4.
 
 --verify reads every BPF map back and compares it with what the log asks for. --wait waits
 until this node passes its checks, and enforces all that the leader has acknowledged. It
-does not wait for other voters. --verbose is like -o wide, and shows which nodes reach which
-others, and one endpoint on each: the latency of the last answer, and how many of the last
-ten probes were lost.`,
+does not wait for other voters, or for assertions. --verbose is like -o wide, and shows which
+nodes reach which others, and one endpoint on each: the latency of the last answer, and how
+many of the last ten probes were lost.`,
 		Example: "  varve status\n  varve status -o wide\n  varve status --verify\n  varve status --verbose\n  varve status --wait=30s",
 		Args:    cmdline.NoArgs,
 		RunE: conn.WithClient(func(c *api.Client, cmd *cobra.Command, _ []string) error {
@@ -58,6 +59,9 @@ ten probes were lost.`,
 				return showLimit(out, s)
 			}
 			answer := finding.Report{Broken: !healthy(s, req.Verify)}
+			if wait > 0 {
+				answer.Broken = !isReady(s, req.Verify)
+			}
 			return report.Print(out, s, answer, func() { showStatus(conn, out, s, &req) })
 		}),
 	}
@@ -69,9 +73,9 @@ ten probes were lost.`,
 	return out.WithFlag(cmd)
 }
 
-func healthy(s *varvev1.StatusResponse, verify bool) bool {
+func healthy(s *varvev1.StatusResponse, verify bool, ignored ...string) bool {
 	for _, c := range s.Checks {
-		if !c.Ok {
+		if !c.Ok && !slices.Contains(ignored, c.Name) {
 			return false
 		}
 	}

@@ -21,6 +21,11 @@ import (
 // waitInterval is how often `varve status --wait` asks the agent.
 const waitInterval = 100 * time.Millisecond
 
+// isReady ignores assertions. A violation is no fault of a node, and must not stop a rollout of agents.
+func isReady(s *varvev1.StatusResponse, verify bool) bool {
+	return healthy(s, verify, socket.AssertionsCheck)
+}
+
 // awaitReady asks until the node is healthy and has caught up, or until the time is up. It returns the last answer.
 func awaitReady(
 	ctx context.Context, c *api.Client, out *output.Printer, req *varvev1.StatusRequest, wait time.Duration,
@@ -32,8 +37,7 @@ func awaitReady(
 	for warned := false; ; {
 		isLast := time.Now().After(end)
 		s, err := node.ask(asking)
-		isReady := err == nil && healthy(s, req.Verify)
-		if isReady || isLast {
+		if isLast || (err == nil && isReady(s, req.Verify)) {
 			return s, err
 		}
 		if old, ok := errors.AsType[*api.OldAgentError](err); ok && !warned {
@@ -61,7 +65,7 @@ func (r *readiness) ask(ctx context.Context) (*varvev1.StatusResponse, error) {
 		return nil, err
 	}
 	s := resp.Msg
-	if !healthy(s, r.request.Verify) || !isMember(s) {
+	if !isReady(s, r.request.Verify) || !isMember(s) {
 		return s, nil
 	}
 	if err := r.checkCaughtUp(ctx, s); err != nil {

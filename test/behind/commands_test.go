@@ -106,8 +106,8 @@ var calls = []call{
 }
 
 // groups are the commands that only have subcommands.
-const groups = `assertion, audit, bgp, bpf, bpf backends, bpf class, bpf ct, bpf endpoint, bpf fqdn, bpf frontends, bpf ipcache, bpf l2_addresses,
-	bpf lb, bpf metrics, bpf nat, bpf policy, bpf short_ipv6, bpf snat_nodes, bpf source_ranges, bpf tunnels,
+const groups = `assertion, audit, bgp, bpf, bpf backends, bpf class, bpf ct, bpf endpoint, bpf fqdn, bpf frontends, bpf ipcache,
+	bpf l2_addresses, bpf lb, bpf metrics, bpf nat, bpf policy, bpf short_ipv6, bpf snat_nodes, bpf source_ranges, bpf tunnels,
 	certificate, cluster, clustermesh, completion, context, encrypt, endpoint,
 	fqdn, fqdn cache, http, identity, log, migrate, monitoring, namespace, node, policy, service, service edge, snapshot, token,
 	connectivity`

@@ -20,7 +20,7 @@ const (
   spec: {podSelector: {matchLabels: {app: db}},
     ingress: [{from: [{podSelector: {matchExpressions: [{key: app, operator: In, values: [APPS]}]}}], ports: [{port: 8080}]}]}}`
 	frontService = `{apiVersion: v1, kind: Service, metadata: {name: web, namespace: shop},
-  spec: {type: NodePort, selector: {app: web}, ports: [{port: 80, targetPort: 8080, nodePort: 30080}]}}`
+  spec: {type: NodePort, clusterIP: 10.96.0.9, selector: {app: web}, ports: [{port: 80, targetPort: 8080, nodePort: 30080}]}}`
 )
 
 // reachCluster has the pods web, idle and tool on n1, and db on the worker n2.
@@ -115,6 +115,9 @@ func TestWhoCouldReachTheDatabase(t *testing.T) {
 	k.Prints(c.n1, "audit reach --to shop/db", "never", "root ("+closed+")", "changed policy shop/db", "4 rows from")
 	k.Prints(c.n1, "audit reach --from world --to shop/db --hops 3", "0.0.0.0/0 -> shop/web -> shop/db", "by node port 30080")
 	k.Prints(c.n1, "audit reach --to shop/dbb", "no pod has matched shop/dbb")
+	k.Prints(c.n1, "audit reach --to service:shop/web --port 80", "by node port 30080")
+	k.Prints(c.n1, "audit reach --to service:shop/web --port 8080", "no pod was behind this port of service:shop/web")
+	k.Prints(c.n1, "audit reach --from shop/tool --to 10.96.0.9", "ask about service:shop/web")
 	c.violate()
 	c.closeLate(tool)
 	c.compareDocuments()
@@ -127,10 +130,24 @@ func (c reachCluster) violate() {
 	c.Varve(c.n2, "assertion", "check")
 	cause := c.admit("web, idle, tool")
 	c.Prints(c.n2, "status", "violated: shop/db-clients (shop/tool -> shop/db)")
+	c.Varve(c.n2, "status", "--wait=10s")
 	c.Prints(c.n1, "assertion check", "root ("+cause+")", "To end a violation of shop/db-clients: varve undo "+cause)
 	c.Varve(c.n1, "undo", cause, "--yes")
 	c.Varve(c.n1, "assertion", "check")
 	c.Prints(c.n1, "assertion check --since 1h", "1 assertion violated", "shop/tool")
+	c.violateEitherWay()
+}
+
+// violateEitherWay makes a change whose undo would end one violation, and bring another.
+func (c reachCluster) violateEitherWay() {
+	c.Varve(c.n1, "apply", c.File("assertion.yaml", `{apiVersion: varve.net/v1alpha1, kind: Assertion,
+  metadata: {name: not-idle, namespace: shop}, spec: {expect: never, from: idle, to: db}}`))
+	cause := c.admit("web, tool")
+	if out, _ := c.n1.Varve(c.Context(), "assertion", "check"); !strings.Contains(out, "("+cause+")") || strings.Contains(out, "varve undo") {
+		c.t.Errorf("want the cause, and no undo:\n%s", out)
+	}
+	c.Varve(c.n1, "assertion", "delete", "shop/not-idle")
+	c.admit("web, idle")
 }
 
 // compareDocuments makes the auditor's document from the cluster, and from an export with the same head.

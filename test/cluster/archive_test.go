@@ -78,6 +78,7 @@ func TestHistoryOutlivesAllMachines(t *testing.T) {
 	}
 	archived(n1, "after")
 	w.Varve(n1, "log", "verify", "--log", archive)
+	w.Prints(n1, "audit reach --to 10.0.0.0/8 --at 2 -o csv --log "+archive, "varvehead1")
 	w.Varve(n1, "log", "verify", "--log", archive, "--witness", head)
 	if events := w.Varve(n1, "log", "read", "--log", archive); !strings.Contains(events, "cluster-recovered") {
 		t.Errorf("the archive does not record the new epoch:\n%s", events)

@@ -14,6 +14,7 @@ import (
 	"github.com/varve-net/varve/internal/kit/cli/connection"
 	"github.com/varve-net/varve/internal/kit/cli/exit"
 	"github.com/varve-net/varve/internal/server/offline"
+	"github.com/varve-net/varve/log/witness"
 )
 
 // servedArchive is the server for --log, with what was opened or unpacked for it.
@@ -109,6 +110,14 @@ func (a *servedArchive) Download() *connection.Download {
 		return nil
 	}
 	return &connection.Download{Heads: a.downloaded.Heads, Damage: a.downloaded.Damage, Abandoned: a.downloaded.Abandoned}
+}
+
+// NewestHead implements [connection.ArchiveServer].
+func (a *servedArchive) NewestHead(ctx context.Context) (*witness.Head, error) {
+	if a.reader == nil {
+		return nil, nil
+	}
+	return a.reader.SignedHead(ctx)
 }
 
 // Close stops the server, and deletes what was downloaded or unpacked.

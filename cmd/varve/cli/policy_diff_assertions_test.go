@@ -22,6 +22,7 @@ func TestPolicyDiffChecksAssertions(t *testing.T) {
 			"spec: {type: %s, selector: {app: db}, ports: [{port: 80, targetPort: %s}]}}\n", kind, target)
 	}
 	public := diffShop + assertionOf("expect: never, from: world, to: db, ports: 5432")
+	neverTool := assertionOf("expect: never, from: tool, to: db")
 	for name, c := range map[string]struct {
 		before, after string
 		code          int
@@ -39,6 +40,7 @@ func TestPolicyDiffChecksAssertions(t *testing.T) {
 		"as before":       {opened + tool + only, opened + tool + only, 0, "Violated before the change too: default/guard"},
 		"removed":         {shop + only, shop, 1, "Changed assertions: default/guard (removed)"},
 		"unmatched":       {shop, shop + assertionOf("expect: never, from: wep, to: db"), 4, "wep matches nothing"},
+		"a lost end":      {shop + tool + neverTool, shop + neverTool, 5, "it no longer counts as kept: tool matches nothing"},
 		"invalid":         {shop, shop + assertionOf("expect: never, to: db"), 2, "from: missing"},
 	} {
 		if r := diffOf(t, c.before, c.after); r.code != c.code || !strings.Contains(r.stdout+r.stderr, c.says) {

@@ -153,6 +153,14 @@ func TestStates(t *testing.T) {
 		{"db", pods("app: web"), "expect: never, from: web, to: service:db, ports: 81", "unmatched; service:db has no pod behind these ports"},
 		{"db", pods("app: web"), "expect: never, from: 'selector:app=x', to: db", "unmatched; selector:app=x matches nothing"},
 		{"web", byName, "expect: never, from: web, to: other.example.com", "kept"},
+		{
+			"db", pods("app: web"), "expect: never, from: web, to: 10.96.0.0/16, ports: 80",
+			"undecided; 10.96.0.0/16 has an address of a Service; write service:db",
+		},
+		{
+			"web", `egress: [{toEndpoints: [{}]}]`, "expect: never, from: web, to: 10.96.0.7",
+			"undecided; 10.96.0.7 has an address of a Service; write service:db",
+		},
 		{"web", byName, "expect: never, from: web, to: db.default", "undecided; db.default is also the name of a Service; write service:db"},
 		{"web", byName, "expect: never, from: web, to: world, ports: 22", "violated; web can reach api.example.com at 22/TCP"},
 		{
@@ -162,6 +170,7 @@ func TestStates(t *testing.T) {
 
 		{"db", pods("app: web"), "expect: always, from: web, to: db, ports: 5432", "kept"},
 		{"db", pods("app: web"), "expect: always, from: web, to: service:db, ports: 80", "kept"},
+		{"db", pods("app: web"), "expect: always, from: web, to: service:db, ports: [80, 81]", "unmatched; service:db has no port 81/TCP"},
 		{"db", pods("app: web"), "expect: always, from: web, to: db, ports: [5432, 22]", "violated; web cannot reach db at 22/TCP"},
 		{"db", pods("pod: web-0"), "expect: always, from: web, to: service:db, ports: 80", "violated; web cannot reach db at 5432/TCP"},
 		{"web", byName, "expect: always, from: web, to: api.example.com, ports: 443", "kept"},

@@ -17,11 +17,11 @@ type Effect struct {
 	// Added are the violations that the change brings.
 	Added []Violation
 
-	wasUnchecked bool
+	wasChecked bool
 }
 
-// BecomesUnchecked reports whether the assertion is undecided or unmatched after the change, but was not before.
-func (e Effect) BecomesUnchecked() bool { return len(e.Unchecked) > 0 && !e.wasUnchecked }
+// BecomesUnchecked reports whether the assertion is undecided or unmatched after the change, but was kept or violated before.
+func (e Effect) BecomesUnchecked() bool { return len(e.Unchecked) > 0 && e.wasChecked }
 
 // Compare returns the effects of a change on the assertions that are not kept after it.
 func Compare(before, after fsm.View, tunnelPort uint16) (all []Effect) {
@@ -33,7 +33,7 @@ func Compare(before, after fsm.View, tunnelPort uint16) (all []Effect) {
 	for _, r := range results {
 		e := Effect{Result: r, Added: r.Violations}
 		if old := sameIn(earlier, &r.Assertion); old != nil {
-			e.wasUnchecked = len(old.Unchecked) > 0
+			e.wasChecked = len(old.Unchecked) == 0
 			e.Added = slices.DeleteFunc(slices.Clone(e.Added), func(v Violation) bool { return old.covers(&v.Row) })
 		}
 		all = append(all, e)

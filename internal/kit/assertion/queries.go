@@ -43,21 +43,19 @@ func Queries(set *eventpb.AssertionSet) ([]timeline.Query, error) {
 }
 
 func queryOfServers(set *eventpb.AssertionSet) (q timeline.Query, err error) {
+	var ports verdict.Openings
 	for i, text := range set.Ports {
 		port, err := timeline.ParsePort(text)
 		if err != nil {
 			return q, fmt.Errorf("ports[%d]: %w", i, err)
 		}
-		q.Ports = verdict.Union(q.Ports, port)
+		ports = verdict.Union(ports, port)
 	}
 	q.To, err = timeline.ParseEndIn(fsm.View{}, set.Ref.GetNamespace(), set.To)
 	if err != nil {
 		return q, fmt.Errorf("to: %w", err)
 	}
-	if q.To.Kind == timeline.OfService {
-		q.To, q.Ports = q.To.AtServicePorts(q.Ports), nil
-	}
-	return q, nil
+	return q.WithPorts(ports), nil
 }
 
 func checkClient(expect eventpb.AssertionSet_Expect, client, server timeline.End) error {

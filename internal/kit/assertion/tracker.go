@@ -7,6 +7,7 @@ import (
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/kit/timeline"
 	"github.com/varve-net/varve/log/eventpb"
+	"github.com/varve-net/varve/verdict"
 )
 
 // tracker follows one version of an assertion.
@@ -75,11 +76,17 @@ func (t *tracker) whyUnchecked(view fsm.View) (State, string) {
 	}
 	for _, line := range t.lines {
 		if end, found := line.Unmatched(view); found {
-			return Unmatched, t.unmatchedText(end)
+			return Unmatched, unmatchedText(end)
 		}
 		if err := line.Failure(); err != nil {
 			return Undecided, err.Error()
 		}
+	}
+	if port, isMissing := t.queries[0].To.MissingPort(view); isMissing {
+		return Unmatched, fmt.Sprintf("%s has no port %s", t.Set.To, timeline.PortsText([]verdict.PortRange{port}))
+	}
+	if ref, exists := t.lines[0].Overlooks(view); exists {
+		return Undecided, fmt.Sprintf("%s has an address of a Service; write service:%s", t.Set.To, ref)
 	}
 	if ref, exists := t.queries[0].To.AlsoService(view); exists {
 		return Undecided, fmt.Sprintf("%s is also the name of a Service; write service:%s", t.Set.To, ref)
@@ -90,8 +97,8 @@ func (t *tracker) whyUnchecked(view fsm.View) (State, string) {
 	return Kept, ""
 }
 
-func (t *tracker) unmatchedText(end timeline.End) string {
-	if end.Kind == timeline.OfService && end.String() == t.Set.To && len(t.Set.Ports) > 0 {
+func unmatchedText(end timeline.End) string {
+	if end.HasServicePorts() {
 		return end.String() + " has no pod behind these ports"
 	}
 	return end.String() + " matches nothing"

@@ -11,6 +11,7 @@ import (
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/kit/workload"
 	"github.com/varve-net/varve/internal/x/selector"
+	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/policy"
 	"github.com/varve-net/varve/verdict"
 )
@@ -190,10 +191,24 @@ func (end End) Namespace() string {
 	return end.ref.Namespace
 }
 
-// AtServicePorts returns the End of a Service with only the backends' ports to which some of its own ports lead. nil means all.
-func (end End) AtServicePorts(ports verdict.Openings) End {
-	end.servicePorts = ports
-	return end
+// HasServicePorts reports whether the End is only some ports of a Service.
+func (end End) HasServicePorts() bool { return end.servicePorts != nil }
+
+// MissingPort returns a port of [Query.WithPorts] that the Service lacks in a View.
+func (end End) MissingPort(view fsm.View) (verdict.PortRange, bool) {
+	if end.servicePorts == nil {
+		return verdict.PortRange{}, false
+	}
+	x, exists := view.Service(fsm.ServiceRef(end.ref))
+	for _, o := range end.servicePorts {
+		for port := int(o.First); exists && port <= int(o.Last); port++ {
+			isIt := func(p *eventpb.ServicePort) bool { return uint8(p.Protocol) == o.Protocol && int(p.Port) == port }
+			if !slices.ContainsFunc(x.Set.Ports, isIt) {
+				return onePort(o.Protocol, uint16(port))[0].PortRange, true
+			}
+		}
+	}
+	return verdict.PortRange{}, false
 }
 
 // AlsoService returns the Service that an End of the kind OfName would mean in a View.

@@ -37,7 +37,8 @@ func (t *Timeline) nodeLinks(s *side, w *workloadState, other End) map[Link]verd
 	for _, o := range unionOf(own) {
 		add(Peer{Kind: OwnNode, Name: string(OwnNode)}, o)
 	}
-	hasAll := other.Kind == OfAllNodes || (other.Kind == Anybody && !other.leavesOut(OfNode) && !other.leavesOut(OfCIDR))
+	mayLackSome := other.leavesOut(OfNode) || other.leavesOut(OfCIDR)
+	hasAll := other.Kind == OfAllNodes || (other.Kind == Anybody && !mayLackSome)
 	for ports, in := range verdict.Overlay(remote...) {
 		if hasAll && agree(remote, in) {
 			add(Peer{Kind: OtherNodes, Name: string(OtherNodes)}, partOf(remote[0][in[0]], ports))

@@ -31,6 +31,16 @@ type Query struct {
 	WithoutOwnNode bool
 }
 
+// WithPorts returns the query for some ports. Those of a Service are its own, and not those of its pods. nil means all.
+func (q Query) WithPorts(ports verdict.Openings) Query {
+	if q.To.Kind == OfService {
+		q.To.servicePorts = ports
+	} else {
+		q.Ports = ports
+	}
+	return q
+}
+
 // Timeline follows one query through the states of a log. It is not safe for concurrent use.
 type Timeline struct {
 	*Evaluator
@@ -52,6 +62,9 @@ type Timeline struct {
 	rows     []Row
 	failures []Failure
 	edits    []log.Revision // for Result.PolicyChanges
+
+	overlooked    fsm.ServiceRef
+	hasOverlooked bool
 }
 
 // Failure is a state in which some verdicts could not be computed. Their rows have stayed as they were.
@@ -79,6 +92,9 @@ func (t *Timeline) Step(state State, timeNS int64) bool {
 	peek := state.Peek()
 	t.now = Stamp{Revision: peek.Revision(), TimeNS: timeNS}
 	t.followChanges(peek)
+	if !t.hasOverlooked {
+		t.overlooked, t.hasOverlooked = t.Overlooks(peek)
+	}
 	if !t.isDirty() {
 		return false
 	}
@@ -147,6 +163,8 @@ type Result struct {
 	Failures         []Failure
 	// PolicyChanges are the ascending revisions of the policies that have selected a pod of a named end, before or after the change.
 	PolicyChanges []log.Revision
+	// Overlooked is the first answer of [Timeline.Overlooks], if the servers never had a pod; or nil.
+	Overlooked *fsm.ServiceRef
 }
 
 // Open returns the links that have a row now.
@@ -182,17 +200,34 @@ func (t *Timeline) Unmatched(view fsm.View) (End, bool) {
 	return End{}, false
 }
 
+// Overlooks returns a Service with an address among the servers, if those are a CIDR without pods. Rows have the addresses
+// at which connections arrive, so none has the connections to this Service.
+func (t *Timeline) Overlooks(view fsm.View) (fsm.ServiceRef, bool) {
+	if t.query.To.Kind != OfCIDR || len(t.servers.pods) > 0 {
+		return fsm.ServiceRef{}, false
+	}
+	x, exists := view.ServiceWithin(t.query.To.prefix)
+	if !exists {
+		return fsm.ServiceRef{}, false
+	}
+	return x.Ref, true
+}
+
 // Finish ends the period. The Timeline is of no use afterwards.
 func (t *Timeline) Finish() Result {
 	for _, l := range t.links {
 		t.finish(l)
 	}
 	slices.SortFunc(t.rows, func(a, b Row) int { return a.Compare(&b) })
-	return Result{
+	found := Result{
 		Rows:          t.rows,
 		Clients:       slices.Sorted(maps.Keys(t.clients.workloads)),
 		Servers:       slices.Sorted(maps.Keys(t.servers.workloads)),
 		Failures:      t.failures,
 		PolicyChanges: slices.Compact(t.edits),
 	}
+	if t.hasOverlooked && len(found.Servers) == 0 {
+		found.Overlooked = &t.overlooked
+	}
+	return found
 }

@@ -30,7 +30,8 @@ var (
 // fold applies an event to an excerpt: as the fact of a node, or without one as the change of an admin.
 func fold(state *fsm.State, node string, e *eventpb.Event) (err error) {
 	view := state.Peek()
-	e.Actor, e.Origin = &eventpb.Actor{Role: eventpb.Role_ROLE_ADMIN, Name: "policy diff"}, &eventpb.Origin{Cluster: view.Cluster(), Node: node}
+	e.Actor = &eventpb.Actor{Role: eventpb.Role_ROLE_ADMIN, Name: "policy diff"}
+	e.Origin = &eventpb.Origin{Cluster: view.Cluster(), Node: node}
 	if node != "" {
 		e.Actor.Role = eventpb.Role_ROLE_NODE
 	}

@@ -42,19 +42,25 @@ func (a *assertionReport) add(change *manifests.Change, environment string) {
 	}
 	a.count, a.edited = max(a.count, found.Count), appendNew(a.edited, found.Edited)
 	for _, e := range found.Effects {
-		name := e.Ref.String()
+		name, statement := e.Ref.String(), fsm.AssertionText(e.Set)
 		for i := range e.Added {
-			v := violation{name, fsm.AssertionText(e.Set), assertion.Describe(e.Set, &e.Added[i].Row), environment}
-			if !slices.Contains(a.violations, v) {
-				a.violations = append(a.violations, v)
-			}
+			a.addViolation(violation{name, statement, assertion.Describe(e.Set, &e.Added[i].Row), environment})
 		}
 		if len(e.Added) < len(e.Violations) {
 			a.earlier = appendNew(a.earlier, []string{name})
 		}
-		if len(e.Unchecked) > 0 {
+		switch {
+		case e.BecomesUnchecked(): // else a new name would take a workload out of its assertions
+			a.addViolation(violation{name, statement, "it no longer counts as kept: " + e.Unchecked[0].Reason, environment})
+		case len(e.Unchecked) > 0:
 			a.addGap(finding.Gap{Kind: finding.AssertionUnchecked, Subject: name, Detail: e.Unchecked[0].Reason})
 		}
+	}
+}
+
+func (a *assertionReport) addViolation(v violation) {
+	if !slices.Contains(a.violations, v) {
+		a.violations = append(a.violations, v)
 	}
 }
 

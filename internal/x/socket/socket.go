@@ -65,6 +65,9 @@ const GeneratedID = "auto-"
 // Warning stands before a finding in the message of a check that passes. The summary of `varve status` shows such a message.
 const Warning = "warning: "
 
+// AssertionsCheck names the check of assertions, for which `varve status --wait` does not wait.
+const AssertionsCheck = "assertions"
+
 // NoAddress begins the message of a check while the node has no address for another container.
 const NoAddress = "no address is left"
 

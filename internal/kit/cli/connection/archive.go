@@ -43,6 +43,8 @@ type ArchiveServer interface {
 	FlowDamage() []string
 	// Download returns nil unless the server has downloaded a cluster's archive.
 	Download() *Download
+	// NewestHead returns the newest signed head of a cluster's archive that the server reads in parts; or nil.
+	NewestHead(context.Context) (*witness.Head, error)
 	Close() error
 }
 
@@ -164,17 +166,16 @@ func (c *Connection) ArchivedHeads() []string {
 
 // StoredHeads returns the signed heads of any archive that Dial has opened: those of a cluster's archive, that of an exported
 // file, or those of a state directory.
-func (c *Connection) StoredHeads() (lines []string, _ error) {
+func (c *Connection) StoredHeads(ctx context.Context) (lines []string, _ error) {
 	if c.offline == nil || c.download() != nil {
 		return c.ArchivedHeads(), nil
 	}
 	archive := c.offline.Log()
+	if archive.History == nil {
+		return linesOf(c.offline.NewestHead(ctx))
+	}
 	if archive.History.Exported() != nil {
-		h, err := past.SignedBy(archive.History)
-		if h == nil {
-			return nil, err
-		}
-		return []string{h.String()}, err
+		return linesOf(past.SignedBy(archive.History))
 	}
 	text, err := os.ReadFile(filepath.Join(archive.Path, cluster.HeadsFile))
 	if errors.Is(err, fs.ErrNotExist) {
@@ -185,4 +186,12 @@ func (c *Connection) StoredHeads() (lines []string, _ error) {
 		lines = append(lines, h.String())
 	}
 	return lines, cmp.Or(err, damage)
+}
+
+// linesOf returns no line for a nil head.
+func linesOf(h *witness.Head, err error) ([]string, error) {
+	if h == nil {
+		return nil, err
+	}
+	return []string{h.String()}, err
 }
