@@ -55,6 +55,7 @@ type Client struct {
 	Tables     varvev1connect.TableServiceClient
 	Outages    varvev1connect.OutageServiceClient
 	Reach      varvev1connect.ReachServiceClient
+	Adoption   varvev1connect.AdoptionServiceClient
 	Undo       varvev1connect.UndoServiceClient
 	Objects    varvev1connect.ObjectServiceClient // applies manifests of all kinds as one change
 	// Certificates makes and revokes certificates for calls over TCP.
@@ -201,6 +202,7 @@ func New(address string, opts ...Option) (*Client, error) {
 		WhatIf:       varvev1connect.NewWhatIfServiceClient(h, url, c...),
 		Outages:      varvev1connect.NewOutageServiceClient(h, url, c...),
 		Reach:        varvev1connect.NewReachServiceClient(h, url, c...),
+		Adoption:     varvev1connect.NewAdoptionServiceClient(h, url, c...),
 		Undo:         varvev1connect.NewUndoServiceClient(h, url, c...),
 		Tables:       varvev1connect.NewTableServiceClient(h, url, c...),
 		BGP:          varvev1connect.NewBGPServiceClient(h, url, c...),

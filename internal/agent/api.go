@@ -11,6 +11,7 @@ import (
 	"github.com/varve-net/varve/cluster/upgrade"
 	"github.com/varve-net/varve/internal/kit/component"
 	"github.com/varve-net/varve/internal/kit/feature"
+	"github.com/varve-net/varve/internal/kit/orchestrator"
 	"github.com/varve-net/varve/internal/server"
 )
 
@@ -21,6 +22,13 @@ func (n agent) bindSocket() (net.Listener, error) {
 		n.parts.OnClose(func() error { listener.Close(); return nil }) // usually the server has closed it already
 	}
 	return listener, err
+}
+
+// provideControllers lets the features list the controllers of a source, if it has any. source may be nil.
+func provideControllers(cfg server.Config, source any) {
+	if lister, ok := source.(orchestrator.ControllerLister); ok {
+		cfg.Shared.Provide(orchestrator.ListControllers(lister.Controllers))
+	}
 }
 
 // openServer makes the API of an agent.
@@ -36,6 +44,7 @@ func (n agent) openServer(ctx context.Context, listener net.Listener, e *enforce
 	cfg.Fit = e.grower.Checker()
 	cfg.Monitor, cfg.Drift, cfg.Overuses = o.events, o.drift.Report, o.shares.List
 	cfg.Workloads, cfg.NodeRanges = n.Orchestrator, n.NodeRanges()
+	provideControllers(cfg, n.Orchestrator)
 	cfg.DNSSocket, cfg.NoProxies = n.DNSSocket, n.NoProxies()
 	cfg.StaysOpen, cfg.NoServices = n.staysOpen(), n.Services == nil
 	cfg.DNSNameError = slices.Contains(n.DNSProxyArgs, "--tofqdns-dns-reject-response-code=nameError")

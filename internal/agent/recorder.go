@@ -140,6 +140,7 @@ func (n agent) record(ctx context.Context, listener net.Listener, follower *reco
 		return err
 	}
 	cfg.Log, cfg.NotEnforced = n.log, follower.Stale
+	provideControllers(cfg, r.Source)
 	api := n.newServer(cfg)
 	n.parts.Add(component.Func(func(ctx context.Context) error {
 		patience := laterList

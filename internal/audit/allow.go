@@ -120,7 +120,7 @@ func (r *AllowRules) workloadOf(e *fsm.Endpoint) *suggest.Workload {
 	if id, ok := r.View.Identity(current.Identity); ok {
 		labels = id.Labels
 	}
-	return new(Workload(labels, r.View.Cluster()))
+	return new(workload.OfLabels(labels, r.View.Cluster()))
 }
 
 // document is a policy for one direction. It isolates nobody.
@@ -141,7 +141,7 @@ type document struct {
 func (r *AllowRules) Manifest(a *verdict.Answer) (string, error) {
 	var known []suggest.Workload
 	for id := range r.View.Identities() {
-		w := Workload(id.Labels, r.View.Cluster())
+		w := workload.OfLabels(id.Labels, r.View.Cluster())
 		if id.Refs > 0 && slices.Contains(r.namespaces, w.Namespace) {
 			known = append(known, w)
 		}
@@ -185,7 +185,7 @@ func (r *AllowRules) documents(direction policy.Direction, known []suggest.Workl
 		} else {
 			d.Spec.Egress = rules
 		}
-		if len(rules[0].ToPorts)+len(rules[0].ICMPs) > 0 { // else it is the policy of the other end
+		if !rules[0].IsEmpty() { // else it is the policy of the other end
 			all = append(all, d)
 		}
 	}

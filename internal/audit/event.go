@@ -16,6 +16,7 @@ import (
 	"github.com/varve-net/varve/fsm/vip"
 	"github.com/varve-net/varve/internal/kit/guardnote"
 	"github.com/varve-net/varve/internal/kit/lagnote"
+	"github.com/varve-net/varve/internal/kit/trialnote"
 	"github.com/varve-net/varve/internal/restore"
 	"github.com/varve-net/varve/internal/x/phrase"
 	"github.com/varve-net/varve/log"
@@ -97,7 +98,7 @@ func eventOf(r *log.Record) (Event, *eventpb.Event, error) {
 		EarliestNS: e.GetEarliestUnixNs(), act: finding.Text(actOf(e, kind)), listing: recorded.ListingOf(r.Event), listed: e.Listed,
 		ofWorkload: e.GetEndpointCreated().GetWorkloadUid() != "",
 	}
-	if text := guardnote.Sentence(r.Revision, e) + lagnote.Sentence(e); text != "" {
+	if text := guardnote.Sentence(r.Revision, e) + lagnote.Sentence(e) + trialnote.Sentence(e); text != "" {
 		out.Text = text
 	}
 	out.setAct(nil)

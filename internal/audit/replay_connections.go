@@ -25,6 +25,11 @@ type Connection struct {
 	DNSRules []string
 	// Requests are the requests that a proxy let pass, by [policy.Direction]; nil: everything.
 	Requests [2]*policy.L7Rules
+	// Count says how often it was seen. FirstNS is 0 for an open connection that the period lacks.
+	Count           uint64
+	FirstNS, LastNS int64
+	// Answered and Failed say that the server has answered some, and has refused or ignored some. A record may know neither.
+	Answered, Failed bool
 }
 
 // Connections calls fn for the connections in a period of a record, at least once for each kind. For each of the
@@ -69,6 +74,11 @@ func (r *replayRun) newConnection(f *flowCount) *Connection {
 		Port:        f.port,
 		Allowed:     f.allowed,
 		AtServer:    f.atServer,
+		Count:       f.events,
+		FirstNS:     f.firstNS,
+		LastNS:      f.lastNS,
+		Answered:    f.answered,
+		Failed:      f.failed,
 	}
 }
 
@@ -83,6 +93,7 @@ func (r *replayRun) describe(f *flowCount, withNames bool) error {
 	}
 	if f.onlyOpen { // conntrack has no verdict of a server that never answers
 		c.Allowed, c.AtServer = was.outcome() == Allowed, true
+		c.FirstNS, c.Answered = 0, true
 	}
 	src, dst := r.ends(f)
 	c.SrcLabels, c.DstLabels = r.real.labelsOf(q.From.Endpoint), r.real.labelsOf(q.To.Endpoint)
@@ -120,6 +131,7 @@ func (r *replayRun) describe(f *flowCount, withNames bool) error {
 			query := *f
 			query.dst, query.atServer = r.parties.of(server.end), false
 			query.protocol, query.port = server.protocol, server.port
+			query.events, query.answered, query.failed = 0, true, false
 			if err := r.describe(&query, false); err != nil {
 				return err
 			}

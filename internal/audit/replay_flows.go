@@ -57,6 +57,8 @@ type flowCount struct {
 	events          uint64
 	firstNS, lastNS int64
 	lastRevision    log.Revision
+	// answered and failed are as in [Connection].
+	answered, failed bool
 	// These are set when the flow is judged at its revision.
 	proxied  proxies
 	reported bool // it is in a group
@@ -119,6 +121,7 @@ func (d *distinctFlows) compact() {
 		same := &out[len(out)-1]
 		same.events, same.firstNS, same.lastNS = same.events+f.events, min(same.firstNS, f.firstNS), max(same.lastNS, f.lastNS)
 		same.lastRevision = max(same.lastRevision, f.lastRevision)
+		same.answered, same.failed = same.answered || f.answered, same.failed || f.failed
 	}
 	d.flows = out
 }
@@ -171,6 +174,7 @@ func (r *replayRun) gather(ctx context.Context, record flows.Recording, fromNS, 
 				spread:   f.Spread,
 			},
 			events: f.Count, firstNS: f.FirstNS, lastNS: f.LastNS, lastRevision: max(f.FirstRevision, f.LastRevision),
+			answered: f.Replies.Answered.Count > 0, failed: f.Replies.Failed().Count > 0,
 		})
 		if len(r.requests.all) > requests {
 			r.texts += len(request.Method) + len(request.Path) + len(request.Host)

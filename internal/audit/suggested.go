@@ -1,11 +1,9 @@
 package audit
 
 import (
-	"cmp"
 	"strings"
 
 	"github.com/varve-net/varve/policy"
-	"github.com/varve-net/varve/policy/suggest"
 )
 
 // This file converts identities to the parties of package suggest.
@@ -18,20 +16,4 @@ func Entity(identity uint32) string {
 		}
 	}
 	return ""
-}
-
-// Workload returns a workload's own labels, without the derived ones of its identity. A workload of another
-// cluster keeps the name of its cluster.
-func Workload(labels policy.Labels, cluster string) suggest.Workload {
-	w := suggest.Workload{Labels: map[string]string{}}
-	for _, l := range labels {
-		switch {
-		case l.Source != policy.SourceK8s:
-		case l.Key == policy.KeyNamespace:
-			w.Namespace = l.Value
-		case !strings.HasPrefix(l.Key, "io.cilium.k8s."), l.Key == policy.KeyCluster && l.Value != cmp.Or(cluster, policy.DefaultName):
-			w.Labels[l.Key] = l.Value
-		}
-	}
-	return w
 }

@@ -3,6 +3,7 @@ package features
 
 import (
 	"github.com/varve-net/varve/internal/access"
+	"github.com/varve-net/varve/internal/adopt"
 	"github.com/varve-net/varve/internal/archive"
 	"github.com/varve-net/varve/internal/audit"
 	"github.com/varve-net/varve/internal/backup"
@@ -86,6 +87,7 @@ func All() []feature.Feature {
 		gitops.Feature{},
 		replay.Feature{},
 		reach.Feature{},
+		adopt.Feature{},
 		webhook.Feature{},
 		restore.Feature{},
 		guard.Feature{},

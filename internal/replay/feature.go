@@ -9,6 +9,7 @@ import (
 	"github.com/varve-net/varve/internal/flows"
 	"github.com/varve-net/varve/internal/gitops"
 	"github.com/varve-net/varve/internal/kit/feature"
+	"github.com/varve-net/varve/internal/kit/orchestrator"
 	"github.com/varve-net/varve/internal/proxy"
 )
 
@@ -30,6 +31,7 @@ func (Feature) Provide(a *feature.API) {
 		AllNodes: a.Use[*flows.GatherNodes](),
 		Namer:    a.Use[*flows.Namer](),
 	}
+	whatIf.Controllers, _ = a.Find[orchestrator.ListControllers]() // nil without Kubernetes
 	a.Provide(source, whatIf)
 }
 

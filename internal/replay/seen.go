@@ -1,16 +1,12 @@
 package replay
 
 import (
-	"bytes"
 	"cmp"
 	"context"
-	"fmt"
 	"maps"
 	"net/netip"
 	"slices"
 	"strings"
-
-	"go.yaml.in/yaml/v3"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/bpf/abi"
@@ -19,11 +15,10 @@ import (
 	"github.com/varve-net/varve/internal/flows"
 	"github.com/varve-net/varve/internal/kit/workload"
 	"github.com/varve-net/varve/policy"
-	"github.com/varve-net/varve/policy/suggest"
 )
 
 // The code in seen*.go reduces the flows of each node to the kinds of connections that policies can tell apart, and joins
-// those of all nodes for package suggest. It also lists the open connections.
+// those of all nodes for package intent. It also lists the open connections.
 
 // node collects the connections of one node.
 type node struct {
@@ -105,8 +100,8 @@ func needsSeveralRules(f *flows.Flow) bool {
 
 // Read implements [flows.Recording].
 func (u usefulFlows) Read(ctx context.Context, fromNS, toNS int64, flow func(*flows.Flow) error, gap func(flows.Gap) error) error {
-	had := map[flows.Key]bool{}
-	return u.record.Read(ctx, fromNS, toNS, func(f *flows.Flow) error {
+	kinds := flowKinds{pass: flow, sums: map[flows.Key]*flows.Flow{}}
+	err := u.record.Read(ctx, fromNS, toNS, func(f *flows.Flow) error {
 		switch atServer := f.Direction == abi.Ingress; {
 		case f.Verdict == flows.Dropped && (!atServer || !f.Reason.ByPolicy()):
 			return nil
@@ -132,20 +127,47 @@ func (u usefulFlows) Read(ctx context.Context, fromNS, toNS int64, flow func(*fl
 		if f.DstName == "" { // the names of an address change with time
 			return flow(&c)
 		}
-		kind := c.Key
-		kind.Dst, kind.DstName = (netip.Addr{}), workload.NameOf(f.DstName)
-		if f.SrcName != "" {
-			kind.Src, kind.SrcName = netip.Addr{}, workload.NameOf(f.SrcName)
-		}
-		if had[kind] {
-			return nil
-		}
-		if len(had) == maxConnections {
-			clear(had)
-		}
-		had[kind] = true
-		return flow(&c)
+		return kinds.add(&c)
 	}, gap)
+	if err != nil {
+		return err
+	}
+	return kinds.flush()
+}
+
+// flowKinds adds up the flows between the same two workloads. The first one stands for all.
+type flowKinds struct {
+	pass func(*flows.Flow) error
+	sums map[flows.Key]*flows.Flow
+}
+
+// add keeps f.
+func (k flowKinds) add(f *flows.Flow) error {
+	kind := f.Key
+	kind.Dst, kind.DstName = netip.Addr{}, workload.NameOf(f.DstName)
+	if f.SrcName != "" {
+		kind.Src, kind.SrcName = netip.Addr{}, workload.NameOf(f.SrcName)
+	}
+	if sum := k.sums[kind]; sum != nil {
+		sum.Count, sum.LastNS = sum.Count+f.Count, max(sum.LastNS, f.LastNS)
+		sum.Replies.Add(&f.Replies)
+		return nil
+	}
+	k.sums[kind] = f
+	if len(k.sums) == maxConnections {
+		return k.flush()
+	}
+	return nil
+}
+
+func (k flowKinds) flush() error {
+	defer clear(k.sums)
+	for _, f := range slices.SortedFunc(maps.Values(k.sums), func(a, b *flows.Flow) int { return cmp.Compare(a.FirstNS, b.FirstNS) }) {
+		if err := k.pass(f); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 func (n *node) add(c *audit.Connection) {
@@ -190,6 +212,20 @@ func (n *node) add(c *audit.Connection) {
 		x.LeftClient = x.LeftClient || !c.AtServer
 		x.ReachedServer = x.ReachedServer || (c.AtServer && c.Allowed)
 		x.Refused = x.Refused || !c.Allowed
+		addEvidence(x, c)
+	}
+}
+
+func addEvidence(x *varvev1.SeenConnection, c *audit.Connection) {
+	if x.LastUnixNs == 0 {
+		x.FirstUnixNs = c.FirstNS
+	}
+	x.FirstUnixNs, x.LastUnixNs = min(x.FirstUnixNs, c.FirstNS), max(x.LastUnixNs, c.LastNS)
+	x.Answered, x.Failed = x.Answered || c.Answered, x.Failed || c.Failed
+	if c.AtServer {
+		x.CountAtServer += c.Count
+	} else {
+		x.CountAtClient += c.Count
 	}
 }
 
@@ -217,7 +253,7 @@ func (n *node) party(labels policy.Labels, identity uint32, addr netip.Addr, nam
 	}
 	p := &varvev1.SeenParty{Entity: key.entity, DnsName: key.name}
 	if labels != nil {
-		w := audit.Workload(labels, n.view.Cluster())
+		w := workload.OfLabels(labels, n.view.Cluster())
 		p.Namespace, p.Labels = w.Namespace, w.Labels
 	} else if key.addr.IsValid() {
 		p.Cidr = netip.PrefixFrom(addr, addr.BitLen()).String()
@@ -227,166 +263,13 @@ func (n *node) party(labels policy.Labels, identity uint32, addr netip.Addr, nam
 	return i
 }
 
-// SeenCluster joins the connections of all nodes. The zero value is empty.
-type SeenCluster struct {
-	connections map[namedConnection]*joined
-}
-
-type namedConnection struct {
-	from, to, protocol string
-	port               uint32
-}
-
-type joined struct {
-	// flows has one flow for each set of rules for its content.
-	flows                  map[string]suggest.Flow
-	left, reached, refused bool
-}
-
-// Add adds the answer of a node.
-func (c *SeenCluster) Add(answer *varvev1.SuggestNodeResponse) {
-	if c.connections == nil {
-		c.connections = map[namedConnection]*joined{}
-	}
-	parties, names := make([]suggest.Party, len(answer.Parties)), make([]string, len(answer.Parties))
-	for i, p := range answer.Parties {
-		switch {
-		case p.DnsName != "":
-			parties[i].DNSName = p.DnsName
-		case p.Entity == "" && p.Cidr == "":
-			parties[i].Workload = &suggest.Workload{Namespace: p.Namespace, Labels: p.Labels}
-		default:
-			parties[i] = suggest.Party{Entity: p.Entity, CIDR: p.Cidr}
-		}
-		names[i] = partyName(parties[i])
-	}
-	for _, x := range answer.Connections {
-		if int(max(x.From, x.To)) >= len(parties) {
-			continue
-		}
-		key := namedConnection{names[x.From], names[x.To], x.Protocol, x.Port}
-		j := c.connections[key]
-		if j == nil {
-			j = &joined{flows: map[string]suggest.Flow{}}
-			c.connections[key] = j
-		}
-		j.left, j.reached, j.refused = j.left || x.LeftClient, j.reached || x.ReachedServer, j.refused || x.Refused
-		if x.LeftClient || x.ReachedServer {
-			f := suggest.Flow{From: parties[x.From], To: parties[x.To], Protocol: x.Protocol, Port: x.Port}
-			f.From.Only, f.To.Only = contentOf(x.DnsRules, x.EgressRequests), contentOf(nil, x.IngressRequests)
-			j.flows[fmt.Sprint(x.DnsRules, x.EgressRequests, "\x00", x.IngressRequests)] = f
+// onEachNode reports whether an address of a node stands for the own node of any pod, as that of a DNS cache does.
+func onEachNode(view fsm.View, addr netip.Addr) bool {
+	owners := 0
+	for n := range view.Nodes() {
+		if !n.Left && slices.Contains(n.LocalAddresses, addr) {
+			owners++
 		}
 	}
-}
-
-func partyName(p suggest.Party) string {
-	return fmt.Sprintf("%q %q %q %q", cmp.Or(p.Workload, new(suggest.Workload)), p.Entity, p.CIDR, p.DNSName)
-}
-
-// contentOf converts the rules of a [varvev1.SeenConnection]; nil if there are none.
-func contentOf(dns []string, requests string) *suggest.Content {
-	out := new(suggest.Content)
-	for _, text := range dns {
-		if text != "." {
-			text = strings.TrimSuffix(text, ".")
-		}
-		if strings.Contains(text, "*") {
-			out.DNS = append(out.DNS, suggest.Name{Pattern: text})
-		} else {
-			out.DNS = append(out.DNS, suggest.Name{Name: text})
-		}
-	}
-	if len(dns) > 0 {
-		return out
-	}
-	rules, err := policy.ParseL7Rules(requests)
-	if err != nil { // the text is empty
-		return nil
-	}
-	for _, name := range rules.ServerNames {
-		out.ServerNames = append(out.ServerNames, strings.TrimSuffix(name, "."))
-	}
-	for _, r := range rules.HTTP {
-		rule := suggest.HTTPRule{Method: r.Method, Path: r.Path, Host: r.Host}
-		for _, h := range r.Headers {
-			rule.Headers = append(rule.Headers, headerOf(h))
-		}
-		out.HTTP = append(out.HTTP, rule)
-	}
-	return out
-}
-
-// Suggest returns policies in YAML that allow the connections that have worked: those that a server's ingress let in,
-// and those that left a client and that no server refused. With a namespace, it returns only the policies there.
-func (c *SeenCluster) Suggest(view fsm.View, namespace string) (*varvev1.SuggestResponse, error) {
-	var worked []suggest.Flow
-	var cut []string
-	for key, j := range c.connections {
-		if !j.reached && (!j.left || j.refused) {
-			continue
-		}
-		for _, f := range j.flows {
-			if protocol, ok := policy.ParseProtocol(f.Protocol); ok {
-				cut = append(cut, cutWarnings(f, protocol)...)
-				continue
-			}
-			if later, ok := c.moved(key, f); ok {
-				worked = append(worked, later)
-			}
-			worked = append(worked, withoutAddress(f))
-		}
-	}
-	var known []suggest.Workload
-	for id := range view.Identities() {
-		if id.Refs > 0 {
-			known = append(known, audit.Workload(id.Labels, view.Cluster()))
-		}
-	}
-	var text bytes.Buffer
-	enc := yaml.NewEncoder(&text)
-	enc.SetIndent(2)
-	out := new(varvev1.SuggestResponse)
-	policies, warnings := suggest.WithWarnings(withCanaries(view, worked), known)
-	for _, p := range policies {
-		if warning := warnings[p.Metadata]; warning != "" {
-			// Other policies name the same pods as peers, so this matters in every namespace.
-			out.Warnings = append(out.Warnings, fmt.Sprintf("the selector of %s/%s: %s", p.Metadata.Namespace, p.Metadata.Name, warning))
-		}
-		if namespace != "" && p.Metadata.Namespace != namespace {
-			continue
-		}
-		if err := enc.Encode(p); err != nil {
-			return nil, fmt.Errorf("policy %s: %w", p.Metadata.Name, err)
-		}
-	}
-	slices.Sort(cut)
-	out.Warnings = append(out.Warnings, slices.Compact(cut)...)
-	out.Manifest = text.String()
-	return out, nil
-}
-
-// cutWarnings names the workloads of a flow whose protocol has no ports.
-func cutWarnings(f suggest.Flow, protocol uint8) (warnings []string) {
-	for _, w := range []*suggest.Workload{f.From.Workload, f.To.Workload} {
-		if w == nil {
-			continue
-		}
-		var labels []string
-		for _, key := range slices.Sorted(maps.Keys(w.Labels)) {
-			labels = append(labels, key+"="+w.Labels[key])
-		}
-		warnings = append(warnings, fmt.Sprintf("the pods {%s} in %s use the protocol %s, which any policy that selects them closes",
-			strings.Join(labels, ", "), w.Namespace, policy.PortlessText(protocol)))
-	}
-	return warnings
-}
-
-// headerOf returns the item that compiles to a header.
-func headerOf(h policy.HTTPHeader) suggest.Header {
-	namespace, name, fromSecret := strings.Cut(h.Secret, "/")
-	if !fromSecret {
-		return suggest.Header{Mismatch: h.Mismatch, Name: h.Name, Value: h.Value}
-	}
-	secret := map[string]string{"namespace": namespace, "name": name}
-	return suggest.Header{Mismatch: h.Mismatch, Name: h.Name, Value: h.Fallback, Secret: secret}
+	return owners > 1 || addr.IsLinkLocalUnicast()
 }

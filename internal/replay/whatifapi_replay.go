@@ -22,6 +22,7 @@ import (
 	"github.com/varve-net/varve/internal/kit/api/convert"
 	"github.com/varve-net/varve/internal/kit/api/fanout"
 	"github.com/varve-net/varve/internal/kit/api/states"
+	"github.com/varve-net/varve/internal/kit/orchestrator"
 	"github.com/varve-net/varve/verdict/finding"
 )
 
@@ -39,6 +40,8 @@ type WhatIfService struct {
 	Records  *flows.ClusterRecords
 	AllNodes *flows.GatherNodes
 	Namer    *flows.Namer
+	// Controllers is nil without Kubernetes.
+	Controllers orchestrator.ListControllers
 }
 
 // progressPause is the shortest time between two messages about progress.

@@ -29,7 +29,7 @@ var (
 	readMethods = []string{
 		"AgentService/Status", "TrafficService/Timeline", "TrafficService/Map", "TrafficService/Explain", "AuditService/Replay",
 		"AuditService/Why", "FlowService/Observe", "WorkloadService/Get", "OutageService/List",
-		"ReachService/List", "ReachService/CheckAssertions",
+		"ReachService/List", "ReachService/CheckAssertions", "AdoptionService/Progress",
 	}
 	writeMethods = []string{"PolicyService/Apply"}
 )

@@ -73,6 +73,18 @@ type group struct {
 	// needs is a label that changes, but that all its pods have. It is set only if nothing else tells them from others.
 	needs    string
 	versions map[string]Workload // by their keys
+	// isNamespace says that the group has all pods of its namespace.
+	isNamespace bool
+}
+
+func (g *group) String() string {
+	switch {
+	case g.isNamespace:
+		return g.Namespace + "/*"
+	case g.needs != "" && len(g.Labels) > 0:
+		return g.Workload.String() + "," + g.needs
+	}
+	return g.Workload.String() + g.needs
 }
 
 func (g *group) key() string { return g.Workload.key() + "\x01" + g.needs }
@@ -112,6 +124,9 @@ func newGroups(all []Workload, running int) groups {
 // selector returns a selector that matches all versions of a workload, and no other known workload. A peer's selector
 // names the namespace.
 func (all groups) selector(g *group, peer bool) Selector {
+	if g.isNamespace {
+		return Selector{}
+	}
 	out := Selector{Labels: maps.Clone(g.Labels)}
 	absent := map[string]bool{}
 	for _, other := range all.byNamespace[g.Namespace] {
@@ -154,10 +169,11 @@ func (g *group) selectsSome(other *group) bool {
 	if g.needs != "" {
 		s.None = []Requirement{{g.needs, "Exists"}}
 	}
-	return slices.ContainsFunc(slices.Collect(maps.Values(other.versions)), s.matches)
+	return slices.ContainsFunc(slices.Collect(maps.Values(other.versions)), s.Matches)
 }
 
-func (s Selector) matches(w Workload) bool {
+// Matches reports whether the selector matches the labels of a workload.
+func (s Selector) Matches(w Workload) bool {
 	for key, want := range s.Labels {
 		if value, ok := w.Labels[key]; !ok || value != want {
 			return false
@@ -178,7 +194,7 @@ func (all groups) warning(g *group) string {
 	selector, versions := all.selector(g, false), slices.Collect(maps.Values(g.versions))
 	for _, other := range all.byNamespace[g.Namespace] {
 		for _, w := range other.versions {
-			if other != g && other.Labels[clusterLabel] == g.Labels[clusterLabel] && selector.matches(w) {
+			if other != g && other.Labels[clusterLabel] == g.Labels[clusterLabel] && selector.Matches(w) {
 				versions = append(versions, w)
 			}
 		}

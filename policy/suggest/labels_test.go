@@ -34,7 +34,7 @@ func TestSelectorsHaveOnlyLabelsThatStay(t *testing.T) {
 		"role=stable color=blue stage=preview canary=true vault-active=true spilo-role=standby_leader"
 	w := workload(stay + change)
 	other := workload(strings.Replace(stay, "run=web", "run=other", 1)) // so the identifying labels are not enough
-	got, warnings := WithWarnings([]Flow{{Party{Workload: &w}, Party{Workload: &w}, "TCP", 80}}, []Workload{w, other})
+	got, warnings := withWarnings([]Flow{{Party{Workload: &w}, Party{Workload: &w}, "TCP", 80, Evidence{}}}, []Workload{w, other})
 	want := workload(stay).Labels
 	if diff := cmp.Diff(Selector{Labels: want}, got[0].Spec.Subject); diff != "" || len(warnings) > 0 {
 		t.Errorf("warnings %v, (-want +got):\n%s", warnings, diff)
@@ -89,11 +89,11 @@ func TestSelectorsMatchOneWorkloadOrWarn(t *testing.T) {
 		for _, labels := range append(c.same, c.others...) {
 			known = append(known, workload(labels))
 		}
-		got, warnings := WithWarnings([]Flow{{Party{Workload: &seen}, Party{Entity: "world"}, "TCP", 80}}, known)
-		own := got[max(0, slices.IndexFunc(got, func(p Policy) bool { return p.Spec.Subject.matches(seen) }))]
+		got, warnings := withWarnings([]Flow{{Party{Workload: &seen}, Party{Entity: "world"}, "TCP", 80, Evidence{}}}, known)
+		own := got[max(0, slices.IndexFunc(got, func(p Policy) bool { return p.Spec.Subject.Matches(seen) }))]
 		selector, warning := own.Spec.Subject, warnings[own.Metadata]
 		for i, w := range append(known, seen, workload(c.next)) {
-			if want := i < len(c.same) || i >= len(known); selector.matches(w) != want {
+			if want := i < len(c.same) || i >= len(known); selector.Matches(w) != want {
 				t.Errorf("%q: %+v matches %v: %t", c.seen, selector, w.Labels, !want)
 			}
 		}
@@ -108,7 +108,7 @@ func TestARuleHasNoMorePeersThanAllowed(t *testing.T) {
 	web := workload("app=web")
 	var flows []Flow
 	for i := range maxPeers + 1 {
-		flows = append(flows, Flow{Party{CIDR: fmt.Sprintf("198.18.%d.%d/32", i/256, i%256)}, Party{Workload: &web}, "TCP", 80})
+		flows = append(flows, Flow{Party{CIDR: fmt.Sprintf("198.18.%d.%d/32", i/256, i%256)}, Party{Workload: &web}, "TCP", 80, Evidence{}})
 	}
 	if rules := Policies(flows, nil)[0].Spec.Ingress; len(rules) != 2 || len(rules[0].FromCIDR) != maxPeers || len(rules[1].FromCIDR) != 1 {
 		t.Errorf("got %d rules, the first with %d peers", len(rules), len(rules[0].FromCIDR))
@@ -120,16 +120,27 @@ func TestASelectorThatNeedsAStageGetsTheOtherStage(t *testing.T) {
 	for _, key := range []string{"role", "track"} {
 		client, stable := workload("app=client"), workload("app=web "+key+"=stable")
 		canary, worker := workload("app=web "+key+"=canary"), workload("app=web "+key+"=worker")
-		got := Policies([]Flow{{Party{Workload: &client}, Party{Workload: &stable}, "TCP", 80}}, []Workload{client, stable, worker})
+		got := Policies([]Flow{{Party{Workload: &client}, Party{Workload: &stable}, "TCP", 80, Evidence{}}}, []Workload{client, stable, worker})
 		for i, w := range []Workload{stable, canary, worker} {
 			w.Labels[namespaceLabel] = "shop"
 			isolated := slices.ContainsFunc(got, func(p Policy) bool {
-				return p.Spec.Subject.matches(w) && len(p.Spec.Ingress[0].FromEndpoints) == 1
+				return p.Spec.Subject.Matches(w) && len(p.Spec.Ingress[0].FromEndpoints) == 1
 			})
-			allowed := slices.ContainsFunc(got[0].Spec.Egress[0].ToEndpoints, func(s Selector) bool { return s.matches(w) })
+			allowed := slices.ContainsFunc(got[0].Spec.Egress, func(r Rule) bool { return r.ToEndpoints[0].Matches(w) })
 			if want := i < 2; isolated != want || allowed != want {
 				t.Errorf("%v: isolated %t, allowed %t", w.Labels, isolated, allowed)
 			}
 		}
 	}
+}
+
+func withWarnings(flows []Flow, known []Workload) ([]Policy, map[Metadata]string) {
+	d, warnings := NewDraft(flows, known), map[Metadata]string{}
+	all := d.Policies(func(*Need) bool { return true })
+	for _, p := range all {
+		if text := d.Warning(p); text != "" {
+			warnings[p.Metadata] = text
+		}
+	}
+	return all, warnings
 }

@@ -82,7 +82,7 @@ func stableLabels(all []Workload, running int) map[string]Workload {
 	for key, w := range stable {
 		few := w.identifying()
 		isOther := func(other Workload) bool {
-			return Selector{Labels: few.Labels}.matches(other) && !maps.Equal(other.Labels, w.Labels)
+			return Selector{Labels: few.Labels}.Matches(other) && !maps.Equal(other.Labels, w.Labels)
 		}
 		if len(few.Labels) > 0 && len(few.Labels) < len(w.Labels) && !slices.ContainsFunc(namespaces[w.Namespace], isOther) {
 			stable[key] = few

@@ -39,7 +39,7 @@ func (v *version) keepStages(stable Workload, neighbours []Workload) Workload {
 	for key, value := range v.Labels {
 		isOther := func(other Workload) bool {
 			has, ok := other.Labels[key]
-			return ok && !mayChange(key, has) && Selector{Labels: stable.Labels}.matches(other)
+			return ok && !mayChange(key, has) && Selector{Labels: stable.Labels}.Matches(other)
 		}
 		if isStage(key, value) && slices.ContainsFunc(neighbours, isOther) {
 			out.Labels[key] = value
@@ -63,14 +63,24 @@ func (all groups) withNextStages(flows []Flow) (out []Flow) {
 		if maps.Equal(next.Labels, p.Workload.Labels) {
 			return []Party{p}
 		}
-		return []Party{p, {Workload: &next, Only: p.Only}}
+		later := p
+		later.Workload = &next
+		return []Party{p, later}
 	}
 	for _, f := range flows {
-		for _, from := range stages(f.From) {
-			for _, to := range stages(f.To) {
-				out = append(out, Flow{from, to, f.Protocol, f.Port})
-			}
-		}
+		out = append(out, f.Between(stages(f.From), stages(f.To))...)
 	}
 	return out
+}
+
+// Between returns a copy of the flow for each pair of a client and a server. Only the first one keeps the count.
+func (f Flow) Between(clients, servers []Party) (all []Flow) {
+	for _, from := range clients {
+		for _, to := range servers {
+			f.From, f.To = from, to
+			all = append(all, f)
+			f.Evidence.Count = 0
+		}
+	}
+	return all
 }

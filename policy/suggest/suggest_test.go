@@ -14,11 +14,11 @@ func TestPolicies(t *testing.T) {
 	daily := Workload{"shop", map[string]string{"app": "web", "track": "daily"}}
 	db := Workload{"data", map[string]string{"app": "db"}}
 	flows := []Flow{
-		{Party{Workload: &web}, Party{Workload: &db}, "TCP", 5432},
-		{Party{Workload: &web}, Party{CIDR: "192.0.2.1/32"}, "TCP", 443},
-		{Party{Workload: &web}, Party{CIDR: "192.0.2.2/32"}, "TCP", 443},
-		{Party{Entity: "remote-node"}, Party{Workload: &web}, "TCP", 80},
-		{Party{Entity: "remote-node"}, Party{Workload: &web}, "ICMP", 8},
+		{Party{Workload: &web}, Party{Workload: &db}, "TCP", 5432, Evidence{}},
+		{Party{Workload: &web}, Party{CIDR: "192.0.2.1/32"}, "TCP", 443, Evidence{}},
+		{Party{Workload: &web}, Party{CIDR: "192.0.2.2/32"}, "TCP", 443, Evidence{}},
+		{Party{Entity: "remote-node"}, Party{Workload: &web}, "TCP", 80, Evidence{}},
+		{Party{Entity: "remote-node"}, Party{Workload: &web}, "ICMP", 8, Evidence{}},
 	}
 	var text strings.Builder
 	enc := yaml.NewEncoder(&text)
@@ -33,7 +33,6 @@ metadata:
     name: seen-db
     namespace: data
 spec:
-    description: allows what was seen, and nothing else
     endpointSelector:
         matchLabels:
             app: db
@@ -58,7 +57,6 @@ metadata:
     name: seen-web
     namespace: shop
 spec:
-    description: allows what was seen, and nothing else
     endpointSelector:
         matchLabels:
             app: web

@@ -147,6 +147,10 @@ var (
 	NothingRecorded = gap("nothing-recorded", func(g Gap, _ Clock) string {
 		return sentence("No connection is recorded in this period%s.", maybe("; %s", g.Reason))
 	})
+	// NotRun is a workload that may need connections which no flow shows.
+	NotRun = gap("not-run", func(g Gap, _ Clock) string {
+		return sentence("The policies may lack connections: %s.", g.Detail)
+	})
 	OpenUnknown = gap("open-unknown", func(g Gap, c Clock) string {
 		return sentence("These files do not show which connections from before the period were still open; ask an agent, or begin at %s.",
 			c.time(g.TimeNS))

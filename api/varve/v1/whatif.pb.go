@@ -853,8 +853,15 @@ type SeenConnection struct {
 	DnsRules        []string `protobuf:"bytes,8,rep,name=dns_rules,json=dnsRules,proto3" json:"dns_rules,omitempty"`                   // names and patterns
 	EgressRequests  string   `protobuf:"bytes,9,opt,name=egress_requests,json=egressRequests,proto3" json:"egress_requests,omitempty"` // rules for HTTP and TLS, in JSON
 	IngressRequests string   `protobuf:"bytes,10,opt,name=ingress_requests,json=ingressRequests,proto3" json:"ingress_requests,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// How often the client's egress and the server's ingress have seen them. Older agents send none of the following fields.
+	CountAtClient uint64 `protobuf:"varint,11,opt,name=count_at_client,json=countAtClient,proto3" json:"count_at_client,omitempty"`
+	CountAtServer uint64 `protobuf:"varint,12,opt,name=count_at_server,json=countAtServer,proto3" json:"count_at_server,omitempty"`
+	FirstUnixNs   int64  `protobuf:"varint,13,opt,name=first_unix_ns,json=firstUnixNs,proto3" json:"first_unix_ns,omitempty"` // 0: they are older than the period
+	LastUnixNs    int64  `protobuf:"varint,14,opt,name=last_unix_ns,json=lastUnixNs,proto3" json:"last_unix_ns,omitempty"`
+	Answered      bool   `protobuf:"varint,15,opt,name=answered,proto3" json:"answered,omitempty"` // the server has answered some
+	Failed        bool   `protobuf:"varint,16,opt,name=failed,proto3" json:"failed,omitempty"`     // it has refused or ignored some
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *SeenConnection) Reset() {
@@ -957,6 +964,48 @@ func (x *SeenConnection) GetIngressRequests() string {
 	return ""
 }
 
+func (x *SeenConnection) GetCountAtClient() uint64 {
+	if x != nil {
+		return x.CountAtClient
+	}
+	return 0
+}
+
+func (x *SeenConnection) GetCountAtServer() uint64 {
+	if x != nil {
+		return x.CountAtServer
+	}
+	return 0
+}
+
+func (x *SeenConnection) GetFirstUnixNs() int64 {
+	if x != nil {
+		return x.FirstUnixNs
+	}
+	return 0
+}
+
+func (x *SeenConnection) GetLastUnixNs() int64 {
+	if x != nil {
+		return x.LastUnixNs
+	}
+	return 0
+}
+
+func (x *SeenConnection) GetAnswered() bool {
+	if x != nil {
+		return x.Answered
+	}
+	return false
+}
+
+func (x *SeenConnection) GetFailed() bool {
+	if x != nil {
+		return x.Failed
+	}
+	return false
+}
+
 var File_api_varve_v1_whatif_proto protoreflect.FileDescriptor
 
 const file_api_varve_v1_whatif_proto_rawDesc = "" +
@@ -1029,7 +1078,7 @@ const file_api_varve_v1_whatif_proto_rawDesc = "" +
 	"\bdns_name\x18\x05 \x01(\tR\adnsName\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xb7\x02\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x81\x04\n" +
 	"\x0eSeenConnection\x12\x12\n" +
 	"\x04from\x18\x01 \x01(\rR\x04from\x12\x0e\n" +
 	"\x02to\x18\x02 \x01(\rR\x02to\x12\x1a\n" +
@@ -1042,7 +1091,14 @@ const file_api_varve_v1_whatif_proto_rawDesc = "" +
 	"\tdns_rules\x18\b \x03(\tR\bdnsRules\x12'\n" +
 	"\x0fegress_requests\x18\t \x01(\tR\x0eegressRequests\x12)\n" +
 	"\x10ingress_requests\x18\n" +
-	" \x01(\tR\x0fingressRequests2\x8b\x03\n" +
+	" \x01(\tR\x0fingressRequests\x12&\n" +
+	"\x0fcount_at_client\x18\v \x01(\x04R\rcountAtClient\x12&\n" +
+	"\x0fcount_at_server\x18\f \x01(\x04R\rcountAtServer\x12\"\n" +
+	"\rfirst_unix_ns\x18\r \x01(\x03R\vfirstUnixNs\x12 \n" +
+	"\flast_unix_ns\x18\x0e \x01(\x03R\n" +
+	"lastUnixNs\x12\x1a\n" +
+	"\banswered\x18\x0f \x01(\bR\banswered\x12\x16\n" +
+	"\x06failed\x18\x10 \x01(\bR\x06failed2\x8b\x03\n" +
 	"\rWhatIfService\x12E\n" +
 	"\x06Replay\x12\x1c.varve.v1.AuditReplayRequest\x1a\x16.varve.v1.ReplayUpdate\"\x03\x90\x02\x010\x01\x12L\n" +
 	"\n" +

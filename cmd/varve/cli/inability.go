@@ -38,7 +38,7 @@ var inabilities = []inability{
 			"endpoint add, endpoint adopt, endpoint config, endpoint delete, endpoint label, endpoint release, policy apply, policy delete, " +
 			"service apply, service delete, service export, service spread, " +
 			"service edge delete, log append, log append note, log confirm-backup, log revert, " +
-			"cluster upgrade finish, apply, undo, guard, assertion delete",
+			"cluster upgrade finish, apply, undo, guard, assertion delete, policy try",
 	},
 	{
 		noAt:  actsHere,
@@ -70,6 +70,10 @@ var inabilities = []inability{
 	{
 		noAt:     "this command covers a period that ends now; give --since for its beginning",
 		commands: "policy unused",
+	},
+	{
+		noAt:     "this command describes the present; leave the flag out",
+		commands: "policy adopt",
 	},
 	{
 		noAt:     "this command reads the log up to its end; `varve log read` and `varve log export` take --until",
@@ -154,6 +158,7 @@ var commandsOfTheLog = []string{"audit why", "audit bisect", "audit diff", "audi
 // commandsWithFlows are those for which the flows in a cluster's archive are downloaded.
 var commandsWithFlows = []string{
 	"observe", "ui", "audit outages", "audit reach", "audit replay", "policy suggest", "policy unused", "policy diff", "diff", "migrate check",
+	"policy adopt",
 }
 
 // commandsOfOneNode are those whose answer depends on the node that gives it. With several servers, they say which one

@@ -7,7 +7,6 @@ import (
 	"io"
 	"net/http"
 	"os"
-	"regexp"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -19,6 +18,7 @@ import (
 	"github.com/varve-net/varve/internal/kit/kubeapi"
 	"github.com/varve-net/varve/internal/kubernetes"
 	"github.com/varve-net/varve/internal/x/input"
+	"github.com/varve-net/varve/internal/x/shell"
 )
 
 const pluginName = "kubectl varve"
@@ -75,21 +75,11 @@ func (p *plugin) program() string {
 	flags := [][2]string{{"--kubeconfig", p.line.Flags.Kubeconfig}, {"--context", p.line.Flags.Context}, {"--on-node", p.line.Node}}
 	for _, flag := range flags {
 		if flag[1] != "" {
-			words = append(words, flag[0], shellWord(flag[1]))
+			words = append(words, flag[0], shell.Word(flag[1]))
 		}
 	}
 	return strings.Join(words, " ")
 }
-
-// shellWord quotes a text if a shell would change it.
-func shellWord(text string) string {
-	if plainWord.MatchString(text) {
-		return text
-	}
-	return "'" + strings.ReplaceAll(text, "'", `'\''`) + "'"
-}
-
-var plainWord = regexp.MustCompile(`^[\w@%+=:,./-]+$`)
 
 func (p *plugin) runLine(ctx context.Context, root *cobra.Command, args []string) error {
 	completes := len(args) > 1 && args[0] == cobra.ShellCompRequestCmd

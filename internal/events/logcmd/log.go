@@ -26,6 +26,7 @@ import (
 	"github.com/varve-net/varve/internal/kit/cli/witnessflag"
 	"github.com/varve-net/varve/internal/kit/guardnote"
 	"github.com/varve-net/varve/internal/kit/lagnote"
+	"github.com/varve-net/varve/internal/kit/trialnote"
 	"github.com/varve-net/varve/internal/subscription"
 	"github.com/varve-net/varve/internal/x/phrase"
 	"github.com/varve-net/varve/log"
@@ -242,7 +243,8 @@ func (p *recordPrinter) print(r *varvev1.Record) error {
 	if r.Outcome == varvev1.Outcome_OUTCOME_REJECTED {
 		line += reason + p.out.Colors.Bad.Sprint("rejected: ") + r.Reason
 	}
-	if text := guardnote.Sentence(log.Revision(r.Revision), r.Event) + lagnote.Sentence(r.Event); text != "" {
+	text := guardnote.Sentence(log.Revision(r.Revision), r.Event) + lagnote.Sentence(r.Event) + trialnote.Sentence(r.Event)
+	if text != "" {
 		line += reason + human.Printable(text)
 	}
 	if p.withChanges {

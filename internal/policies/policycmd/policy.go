@@ -47,11 +47,10 @@ in YAML or JSON, and CiliumCIDRGroup, the CIDRs that they name. varve refuses a 
   varve policy verdict --from web --to db --port 5432/tcp
   varve policy diff main HEAD
   varve policy test cases.jsonl
-  varve policy suggest --since 24h`)
+  varve policy adopt`)
 	cmd.Aliases = []string{"policies"}
 	cmd.AddCommand(policyApply(conn, out), policyList(conn, out), policyGet(conn, out), policyDelete(conn, out),
-		policyValidate(conn, out), policyVerdict(conn, out), policyDiff(conn, out), policyTest(out, newKernel), policySuggest(conn, out))
-	cmd.AddCommand(policyUnused(conn, out))
+		policyValidate(conn, out), policyVerdict(conn, out), policyDiff(conn, out), policyTest(out, newKernel), policyUnused(conn, out))
 	return cmd
 }
 

@@ -43,7 +43,7 @@ change the list, such as the flows of a node. With --log no agent is needed.`),
 		RunE: conn.WithClient(func(c *api.Client, cmd *cobra.Command, _ []string) error {
 			namespace, _ := cmd.Flags().GetString("namespace")
 			req := &varvev1.UnusedRulesRequest{Since: since, Namespace: namespace}
-			resp, err := askWithProgress[varvev1.UnusedRulesResponse](cmd.Context(), out, req, c.Rules.UnusedWithProgress)
+			resp, err := report.AskWithProgress[varvev1.UnusedRulesResponse](cmd.Context(), out, req, c.Rules.UnusedWithProgress)
 			if err != nil {
 				return err
 			}

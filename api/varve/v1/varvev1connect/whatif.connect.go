@@ -56,7 +56,7 @@ type WhatIfServiceClient interface {
 	Replay(context.Context, *connect.Request[v1.AuditReplayRequest]) (*connect.ServerStreamForClient[v1.ReplayUpdate], error)
 	// ReplayNode is one node's part of a replay. The last message has the result.
 	ReplayNode(context.Context, *connect.Request[v1.ReplayNodeRequest]) (*connect.ServerStreamForClient[v1.ReplayNodeUpdate], error)
-	// Suggest returns policies that allow the recorded connections, and nothing else.
+	// Suggest returns policies that allow the recorded connections, and those that the objects of the cluster promise.
 	Suggest(context.Context, *connect.Request[v1.SuggestRequest]) (*connect.Response[v1.SuggestResponse], error)
 	// SuggestWithProgress is Suggest with progress. The last message has the result.
 	SuggestWithProgress(context.Context, *connect.Request[v1.SuggestRequest]) (*connect.ServerStreamForClient[v1.SuggestUpdate], error)
@@ -153,7 +153,7 @@ type WhatIfServiceHandler interface {
 	Replay(context.Context, *connect.Request[v1.AuditReplayRequest], *connect.ServerStream[v1.ReplayUpdate]) error
 	// ReplayNode is one node's part of a replay. The last message has the result.
 	ReplayNode(context.Context, *connect.Request[v1.ReplayNodeRequest], *connect.ServerStream[v1.ReplayNodeUpdate]) error
-	// Suggest returns policies that allow the recorded connections, and nothing else.
+	// Suggest returns policies that allow the recorded connections, and those that the objects of the cluster promise.
 	Suggest(context.Context, *connect.Request[v1.SuggestRequest]) (*connect.Response[v1.SuggestResponse], error)
 	// SuggestWithProgress is Suggest with progress. The last message has the result.
 	SuggestWithProgress(context.Context, *connect.Request[v1.SuggestRequest], *connect.ServerStream[v1.SuggestUpdate]) error

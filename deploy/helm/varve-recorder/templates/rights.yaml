@@ -16,6 +16,8 @@ rules:
 - {verbs: [list, watch], apiGroups: [networking.k8s.io], resources: [networkpolicies]}
 - {verbs: [list, watch], apiGroups: [cilium.io], resources: [ciliumnetworkpolicies, ciliumclusterwidenetworkpolicies, ciliumcidrgroups]}
 - {verbs: [list, watch], apiGroups: [policy.networking.k8s.io], resources: [clusternetworkpolicies, adminnetworkpolicies, baselineadminnetworkpolicies]}
+# Suggestions must know the workloads that have no pod now.
+- {verbs: [list], apiGroups: [apps, batch], resources: [deployments, statefulsets, cronjobs]}
 # These show which CNI runs, and with which settings.
 - {verbs: [list], apiGroups: [apps], resources: [daemonsets]}
 - {verbs: [list], apiGroups: [""], resources: [configmaps], resourceNames: [cilium-config, kube-proxy]}

@@ -30,6 +30,8 @@ var queries = map[string]bool{
 	varvev1connect.OutageServiceListProcedure:                true,
 	varvev1connect.ReachServiceListProcedure:                 true,
 	varvev1connect.ReachServiceCheckAssertionsProcedure:      true,
+	varvev1connect.AdoptionServiceProgressProcedure:          true,
+	varvev1connect.AdoptionServiceUpdateFolderProcedure:      true,
 	varvev1connect.UndoServicePlanProcedure:                  true,
 	varvev1connect.TrafficServiceExplainProcedure:            true,
 }

@@ -1,4 +1,4 @@
-package policycmd
+package report
 
 import (
 	"cmp"
@@ -19,8 +19,8 @@ type update[U, R any] interface {
 	GetResult() *R
 }
 
-// askWithProgress asks a question about flows, and draws a progress bar meanwhile.
-func askWithProgress[R, Q, U any, P update[U, R]](
+// AskWithProgress asks a question about flows, and draws a progress bar meanwhile.
+func AskWithProgress[R, Q, U any, P update[U, R]](
 	ctx context.Context, out *output.Printer, req *Q,
 	streaming func(context.Context, *connect.Request[Q]) (*connect.ServerStreamForClient[U], error),
 ) (*connect.Response[R], error) {
