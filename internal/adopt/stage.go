@@ -76,7 +76,7 @@ func (f *facts) progress() *varvev1.NamespaceProgress {
 		out.Commands = []string{f.suggestCommand() + " --unused 30d"}
 	case len(f.drops) > 0:
 		f.addDrops(&w)
-		out.Stage, out.Next = observed, "Add the missing rules, and try again. If you want these drops, enforce: "+f.enforceCommand()
+		out.Stage, out.Next = observed, "Add the missing rules, and try again; or, if you want these drops, run `"+f.enforceCommand()+"`"
 		out.Commands = f.tryCommands()
 	case f.trial != nil:
 		f.addTrialTime(&w)
@@ -124,12 +124,23 @@ func (f *facts) addNewConnections(w *wait) {
 	}
 }
 
-func (f *facts) ago(ns int64) string { return human.Duration(time.Duration(max(f.nowNS()-ns, 0))) }
+func (f *facts) ago(ns int64) string { return short(time.Duration(max(f.nowNS()-ns, 0))) }
+
+// short returns such words as "24h", "1m30s" or "0s".
+func short(d time.Duration) string {
+	text := d.Truncate(time.Second).String()
+	for _, zero := range []string{"m0s", "h0m"} {
+		if rest, ok := strings.CutSuffix(text, zero); ok {
+			text = rest + zero[:1]
+		}
+	}
+	return text
+}
 
 func (f *facts) addTrialTime(w *wait) {
 	switch endNS := f.trial.sinceNS + int64(f.window); {
 	case endNS > f.nowNS():
-		w.until(endNS, "the trial has run for %s of %s, without a drop", f.ago(f.trial.sinceNS), human.Duration(f.window))
+		w.until(endNS, "the trial has run for %s of %s, without a drop", f.ago(f.trial.sinceNS), short(f.window))
 	case f.lastNS < f.trial.sinceNS:
 		w.until(0, "no connection is recorded since the trial began")
 	}
@@ -209,10 +220,7 @@ func (f *facts) enforceCommand() string {
 	if f.trial != nil && path.Base(f.trial.folder) != f.namespace {
 		own = f.trial.folder
 	}
-	watch := max(min(watchTime, f.window), time.Second).Truncate(time.Second).String()
-	if strings.HasSuffix(watch, "m0s") {
-		watch = strings.TrimSuffix(watch, "0s")
-	}
+	watch := short(max(min(watchTime, f.window), time.Second))
 	if f.usesKubernetes {
 		return fmt.Sprintf("varve guard --watch %s -- kubectl apply -f %s", watch, shell.Word(own))
 	}

@@ -33,6 +33,7 @@ var followedAs = map[string][3]string{
 	"cluster":        {"cluster-connected", "cluster-connected", "cluster-disconnected"},
 	"cluster-report": {"cluster-changed", "cluster-changed", "cluster-changed"},
 	"export":         {"service-exported", "service-exported", "service-unexported"},
+	"assertion":      {"assertion-set", "assertion-set", "assertion-deleted"},
 	"edge":           {"edge-set", "edge-set", "edge-deleted"},
 	"condition":      {"node-assessed", "node-assessed", "node-assessed"},
 	"l2-owner":       {"addresses-moved", "addresses-moved", "addresses-moved"},

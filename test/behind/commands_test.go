@@ -37,6 +37,7 @@ var calls = []call{
 	{"policy apply", "OLD-POLICY", leader},
 	{"policy apply", "OLD-POLICY OLD-POLICY", leader},
 	{"policy apply", "NEW-POLICY", leader},
+	{"policy try", "NEW-POLICY", leader},
 	{"policy apply", "OLD-POLICY NEW-POLICY --dry-run", nothing},
 	{"policy delete", "new", leader},
 	{"policy delete", "new --ignore-not-found", leader},
@@ -123,7 +124,7 @@ const readers = `audit at, audit bisect, audit diff, audit outages, audit proven
 	cluster status, clustermesh describe, clustermesh status, doctor, encrypt status, endpoint get, endpoint list, fqdn cache list, fqdn log,
 	http log, identity list, log backup, log export, log follow, log head, log read, log tail, log verify, monitor, namespace list, node list,
 	observe, policy diff, policy get, policy list, policy suggest, policy unused, policy validate, policy verdict, service edge list,
-	service exports, service get, service list, snapshot save, status, token list, ui, ui link`
+	policy adopt, service exports, service get, service list, snapshot save, status, token list, ui, ui link`
 
 // local are the commands that need no node of this cluster, or only the files, processes and kernel of their machine.
 const local = `agent, recorder, cleanup, cluster create, cluster recover, cni, completion bash,

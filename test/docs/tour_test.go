@@ -14,8 +14,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// The blocks of the section have the commands, their output, a question, and the commands that clean up.
-var tourRE = regexp.MustCompile("(?s)# A quick tour\n.*?```sh\n(.*?)```.*?```\n(.*?)```.*?```sh\n(.*?)```.*?```sh\n(.*?)```")
+// The blocks of the section have the commands, their output, a question, the way to default deny, and the commands that clean up.
+var tourRE = regexp.MustCompile("(?s)# A quick tour\n.*?```sh\n(.*?)```.*?```\n(.*?)```.*?```sh\n(.*?)```.*?```sh\n(.*?)```.*?```sh\n(.*?)```")
 
 // TestTheQuickTour runs the commands of the tour in one shell, like a reader who pastes all of them. The
 // machine has an installed agent, which must notice nothing.
@@ -26,7 +26,7 @@ func TestTheQuickTour(t *testing.T) {
 	text := []byte(read(t, tour))
 	at := tourRE.FindSubmatchIndex(text)
 	if at == nil {
-		t.Fatal("the tour does not have four blocks")
+		t.Fatal("the tour does not have five blocks")
 	}
 	s.start()
 	const installed = "varve policy list; varve endpoint list; ip -brief link"
@@ -35,8 +35,8 @@ func TestTheQuickTour(t *testing.T) {
 	cmd := exec.Command("unshare", "--mount", "sh", "-c", "mount -t tmpfs tour /run/netns && exec bash -s")
 	cmd.Dir = s.dir
 	// The last line prints what the tour has left behind.
-	cmd.Stdin = strings.NewReader(fmt.Sprintf("%s{\n%s} >why\n{\n%s} &>removal\nip netns list; ls -A $TMPDIR; jobs -r; declare -F varve || true\n",
-		text[at[2]:at[3]], text[at[6]:at[7]], text[at[8]:at[9]]))
+	const script = "%s{\n%s} >why\n{\n%s} &>adoption\n{\n%s} &>removal\nip netns list; ls -A $TMPDIR; jobs -r; declare -F varve || true\n"
+	cmd.Stdin = strings.NewReader(fmt.Sprintf(script, text[at[2]:at[3]], text[at[6]:at[7]], text[at[8]:at[9]], text[at[10]:at[11]]))
 	cmd.Env = append(os.Environ(), "NO_COLOR=1", "TZ=UTC", "PATH="+filepath.Dir(s.binary)+":"+os.Getenv("PATH"), "TMPDIR="+temporary,
 		"VARVE_SOCKET="+s.socket(), "VARVE_STATE_DIR="+filepath.Join(s.dir, "state"), "VARVE_BPF_ROOT="+filepath.Join(s.dir, "bpf"))
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
@@ -56,6 +56,9 @@ func TestTheQuickTour(t *testing.T) {
 	why := s.run("cat why")
 	if !strings.Contains(why, "Policy default/web") || !strings.Contains(why, "app=stranger") {
 		t.Errorf("the answer names neither policy nor label:\n%s", why)
+	}
+	if steps := s.run("cat adoption"); !regexp.MustCompile(`(?s)app: stranger.*the trial has run.* enforced `).MatchString(steps) {
+		t.Errorf("the way to default deny:\n%s", steps)
 	}
 	got, err := os.ReadFile(out.Name())
 	s.Must(err)

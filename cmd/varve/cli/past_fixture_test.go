@@ -91,6 +91,12 @@ func storePast(t *testing.T) (p storedPast) {
 	}
 	join("alpha", "10.0.0.0/24", 1)
 	r.add(node, "alpha", testevent.Endpoint("alpha", "early", 9))
+	assert := func(to string) {
+		set := &eventpb.AssertionSet{Ref: &eventpb.EndpointRef{Namespace: "default", Name: to}, Expect: eventpb.AssertionSet_ONLY, To: to}
+		set.From = []string{"namespace:default", "world", "remote-node"}
+		r.add(admin, "alpha", &eventpb.Event{Payload: &eventpb.Event_AssertionSet{AssertionSet: set}})
+	}
+	assert("early")
 	p.early, p.earlyRevision = r.save(t), log.Revision(len(r.records))
 
 	join("bravo", "10.0.1.0/24", 2)
@@ -100,6 +106,7 @@ func storePast(t *testing.T) (p storedPast) {
 		}),
 		testevent.Endpoint("alpha", "adopted", 12, func(e *eventpb.EndpointCreated) { e.Adopted = true }))
 	r.add(admin, "alpha", testevent.Policies(t, storedPolicy)...)
+	assert("db")
 	expires := at.Add(time.Hour).UnixNano()
 	r.add(admin, "alpha",
 		&eventpb.Event{Payload: &eventpb.Event_CorrectionsEnabled{

@@ -11,8 +11,11 @@ import (
 
 const dnsPort = 53
 
-// dnsServices are those that the pods of Kubernetes and of OpenShift ask.
-var dnsServices = []fsm.ServiceRef{{Namespace: "kube-system", Name: "kube-dns"}, {Namespace: "openshift-dns", Name: "dns-default"}}
+// isClusterDNS reports whether pods ask a Service by default. Some distributions give it another name, and keep its label.
+func isClusterDNS(x *fsm.Service) bool {
+	isOfKubernetes := x.Ref.Name == "kube-dns" || x.Set.Labels["k8s-app"] == "kube-dns"
+	return (x.Ref.Namespace == "kube-system" && isOfKubernetes) || x.Ref == fsm.ServiceRef{Namespace: "openshift-dns", Name: "dns-default"}
+}
 
 // resolver is a DNS server.
 type resolver struct {
@@ -24,7 +27,7 @@ type resolver struct {
 
 // flows returns those that a client needs. A response that is too large for UDP is fetched again over TCP.
 func (r resolver) flows(client suggest.Party, e suggest.Evidence) []suggest.Flow {
-	e.Reason = "DNS; a large response needs TCP"
+	e.Reason = "a large DNS response needs TCP"
 	overUDP := suggest.Flow{From: client, To: r.Party, Protocol: "UDP", Port: r.port, Evidence: e}
 	overTCP := overUDP
 	overTCP.Protocol, overTCP.Evidence.Count = "TCP", 0
@@ -34,8 +37,11 @@ func (r resolver) flows(client suggest.Party, e suggest.Evidence) []suggest.Flow
 // clusterResolvers returns the backends of the cluster's DNS, by their names.
 func (p *Plan) clusterResolvers() map[string]resolver {
 	all := map[string]resolver{}
-	for _, ref := range dnsServices {
-		for _, b := range p.backendsOf(ref) {
+	for x := range p.in.View.Services() {
+		if !isClusterDNS(x) {
+			continue
+		}
+		for _, b := range p.backendsOf(x.Ref) {
 			if b.servicePort == dnsPort && b.Protocol == "UDP" {
 				all[p.nameOf(b.server)] = resolver{b.server, b.Number, true}
 			}

@@ -12,7 +12,7 @@ import (
 // expect the same revision, and both be applied.
 var Unconditional = []log.Kind{
 	log.KindWorkloadSet, log.KindWorkloadDeleted, log.KindNodeLabelled, log.KindNodeAssessed, log.KindBackendsChecked,
-	log.KindDNSCollected, log.KindDNSChanged, log.KindObjectsRestored, log.KindSessionOpened,
+	log.KindDNSCollected, log.KindDNSChanged, log.KindObjectsRestored, log.KindSnapshotRestored, log.KindSessionOpened,
 }
 
 // checkCondition returns an error if the event has an expected revision that could not protect it.
