@@ -1,6 +1,7 @@
 import { computed, effect } from "@preact/signals";
 import { render } from "preact";
 import { useEffect, useRef, useState } from "preact/hooks";
+import { Adoption, AdoptionButton, showsAdoption } from "./adoption";
 import { fitMap, zoomBy } from "./camera";
 import { changes, startAsking } from "./causes";
 import { loading, namespace, namespaces, now, parties, picture, problem, start, timeline } from "./data";
@@ -26,7 +27,8 @@ effect(() => void (document.documentElement.dataset.theme = theme()));
 system.addEventListener("change", () => (document.documentElement.dataset.theme = theme()));
 
 const turn = () => show({ theme: theme() === "dark" ? "light" : "dark" });
-const table = () => show({ table: !view.value.table });
+const showsFlows = () => view.value.table && !showsAdoption.value;
+const table = () => show({ table: !showsFlows(), adoption: false });
 const whatIf = () => show({ ...nothing, whatIf: !view.value.whatIf }, true);
 
 interface Hit {
@@ -194,18 +196,23 @@ function App() {
         <span class="scope">{server.value?.cluster}{s && `, ${workloads} workloads`}</span>
         <Limited />
         <Search />
-        <button class="btn" aria-pressed={view.value.table} onClick={table}>Flows</button>
+        <button class="btn" aria-pressed={showsFlows()} onClick={table}>Flows</button>
         <button class="btn" aria-pressed={view.value.whatIf} onClick={whatIf}>What if</button>
+        <AdoptionButton />
         <button class="btn icon" aria-label="Dark or light" onClick={turn}>◐</button>
         <button class="btn icon keys" aria-label="Keys" onClick={() => help.current!.showModal()}>?</button>
         <div class={`progress ${loading.value ? "on" : ""}`} />
       </header>
       {alarm.value && <p id="problem" role="alert">{alarm.value}</p>}
-      <div id="stage">
-        <Picture />
-        {view.value.table && <Table />}
-      </div>
-      <Panel />
+      {showsAdoption.value ? <Adoption /> : (
+        <>
+          <div id="stage">
+            <Picture />
+            {view.value.table && <Table />}
+          </div>
+          <Panel />
+        </>
+      )}
       <Slider />
       <dialog ref={help} onClick={(e) => e.target === help.current && help.current!.close()}>
         <h2>Keys</h2>

@@ -18,13 +18,14 @@ export interface View {
   assertion: string; // selected assertion
   ns: string; // chosen namespace; "": all
   whatIf: boolean;
+  adoption: boolean; // show the way of each namespace to default deny
   all: boolean; // also show common lines, such as DNS
   table: boolean; // show the table of flows
   filters: Filters;
   theme: "" | "dark" | "light"; // "": as in the system's settings
 }
 
-const none: View = { at: 0, range: 3600, end: 0, from: "", to: "", port: "", party: "", paths: false, assertion: "", ns: "", whatIf: false, all: false, table: false, filters: noFilters, theme: "" };
+const none: View = { at: 0, range: 3600, end: 0, from: "", to: "", port: "", party: "", paths: false, assertion: "", ns: "", whatIf: false, adoption: false, all: false, table: false, filters: noFilters, theme: "" };
 
 export const ranges: [number, string][] = [
   [900, "15 min"],
@@ -51,6 +52,7 @@ function read(hash: string): View {
     assertion: p.get("assertion") ?? "",
     ns: p.get("ns") ?? "",
     whatIf: p.has("whatif"),
+    adoption: p.has("adoption"),
     all: p.has("all"),
     table: p.has("flows"),
     filters: Object.fromEntries(Object.keys(noFilters).map((key) => [key, p.get(key) ?? ""])) as Filters,
@@ -68,6 +70,7 @@ export function write(v: View): string {
   for (const key of ["from", "to", "port", "party", "assertion", "ns", "theme"] as const) add(key, v[key]);
   if (v.paths) parts.push("paths");
   if (v.whatIf) parts.push("whatif");
+  if (v.adoption) parts.push("adoption");
   if (v.all) parts.push("all");
   if (v.table) parts.push("flows");
   for (const [key, value] of Object.entries(v.filters)) add(key, value);
@@ -94,7 +97,7 @@ export function show(change: Partial<View>, step = false): void {
   view.value = next;
 }
 
-export const nothing = { from: "", to: "", port: "", party: "", paths: false, assertion: "", whatIf: false };
+export const nothing = { from: "", to: "", port: "", party: "", paths: false, assertion: "", whatIf: false, adoption: false };
 
 addEventListener("popstate", () => (view.value = read(location.hash)));
 addEventListener("hashchange", () => (view.value = read(location.hash)));
