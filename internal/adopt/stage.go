@@ -193,7 +193,7 @@ func (f *facts) addDrops(w *wait) {
 		w.until(0, "the trial %s drop %s -> %s at %s (%s)", verb, g.From, g.To, g.Port, human.Plural(int(g.Events), "time"))
 	}
 	if more := len(f.drops) - namedItems; more > 0 {
-		w.until(0, "and %d more; -o json lists all", more)
+		w.until(0, "and %d more", more)
 	}
 }
 

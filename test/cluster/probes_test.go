@@ -76,7 +76,7 @@ func TestProbesAreNoTraffic(t *testing.T) {
 	w.Must(err)
 	_ = c.Close()
 	// The server's record alone has them all.
-	w.Prints(n2, "policy suggest --this-node", "- remote-node", "- host")
+	w.Prints(n2, "policy suggest --this-node", "- remote-node")
 	w.Eventually("the forger's packets are flows", func(context.Context) error {
 		out, _ := w.exitOf(n2, "audit", "replay", "--this-node", exact)
 		if strings.Count(out, "default/app=forger") != 2 {

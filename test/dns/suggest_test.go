@@ -55,6 +55,8 @@ func TestSuggestionsOutliveADeployment(t *testing.T) {
 		t.Fatal(err)
 	}
 
+	start("v1b") // a workload without a pod would be gone
+
 	// The record knows which requests had a query string.
 	s.shows("GET 10", "audit", "replay", s.edited("suggest.yaml", "/shop.*", "/shop(/a)?"))
 	if out, code := varve("audit", "replay", s.edited("suggest.yaml", "/shop.*", "/shop|/shop/.*")); code != 0 {

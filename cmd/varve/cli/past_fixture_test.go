@@ -92,7 +92,7 @@ func storePast(t *testing.T) (p storedPast) {
 	join("alpha", "10.0.0.0/24", 1)
 	r.add(node, "alpha", testevent.Endpoint("alpha", "early", 9))
 	assert := func(to string) {
-		set := &eventpb.AssertionSet{Ref: &eventpb.EndpointRef{Namespace: "default", Name: to}, Expect: eventpb.AssertionSet_ONLY, To: to}
+		set := &eventpb.AssertionSet{Ref: &eventpb.AssertionRef{Namespace: "default", Name: to}, Expect: eventpb.AssertionSet_ONLY, To: to}
 		set.From = []string{"namespace:default", "world", "remote-node"}
 		r.add(admin, "alpha", &eventpb.Event{Payload: &eventpb.Event_AssertionSet{AssertionSet: set}})
 	}
