@@ -321,8 +321,10 @@ func (a *application) restart(node *testcluster.Machine, flags ...string) {
 const tries = 20
 
 // failingClient returns a pod of which two connections have failed, or nil. One may fail because the machine is busy.
-func (a *application) failingClient() *pod {
-	for _, p := range a.workloads["client"].pods {
+func (a *application) failingClient() *pod { return a.failingAmong(a.workloads["client"].pods) }
+
+func (a *application) failingAmong(clients []*pod) *pod {
+	for _, p := range clients {
 		failed := 0
 		for i := 0; i < tries*(1+failed); i++ {
 			if a.dial(a.Context(), p) != nil {

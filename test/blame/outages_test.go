@@ -136,15 +136,20 @@ func (a *application) judge(s *score, m mutation, client *pod, isBreak func(*var
 		s.unknown++
 		a.Logf("unknown: %s", answer)
 	}
-	a.tryRemedies(s, why, answer)
+	a.tryRemedies(s, why, answer, question.From)
 }
 
-func (a *application) tryRemedies(s *score, why *varvev1.WhyResponse, answer string) {
+// tryRemedies follows the answer. The policy for one pod need not help the others, which may have other labels.
+func (a *application) tryRemedies(s *score, why *varvev1.WhyResponse, answer, from string) {
 	d := why.GetDiagnosis()
 	if manifest := d.GetAllow().GetManifest(); manifest != "" {
 		s.policies++
 		a.Must(a.run(a.n1, manifest, "policy", "apply", "-"))
-		if p := a.failingClient(); p != nil {
+		clients := a.workloads["client"].pods
+		if i := slices.IndexFunc(clients, func(p *pod) bool { return p.name == from }); i >= 0 {
+			clients = clients[i : i+1]
+		}
+		if p := a.failingAmong(clients); p != nil {
 			a.Errorf("%s fails with the narrowest policy: %s", p.name, answer)
 		}
 		a.Must(a.run(a.n1, manifest, "policy", "delete", "-f", "-"))
