@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"connectrpc.com/connect"
 
@@ -71,6 +72,7 @@ func (s *Service) markUnused(ctx context.Context, folder *intent.Folder, unused 
 	if err != nil {
 		return apierr.FromPast(ctx, err)
 	}
+	since := " since " + time.Unix(0, unused.Coverage.GetFromUnixNs()).UTC().Format(time.DateOnly)
 	var all []intent.UnusedRule
 	for _, u := range unused.Rules {
 		ref, err := policy.RefFromPB(u.Policy)
@@ -88,7 +90,7 @@ func (s *Service) markUnused(ctx context.Context, folder *intent.Folder, unused 
 		for _, spec := range written.Specs {
 			for _, r := range spec.Rules {
 				if !r.Section.Denies() && u.Rule == fmt.Sprintf("%s %s[%d]", ref, r.Section, r.Index) {
-					all = append(all, intent.UnusedRule{Policy: ref, Rule: r, Because: strings.Join(strings.Fields(u.Because), " ")})
+					all = append(all, intent.UnusedRule{Policy: ref, Rule: r, Because: strings.Join(strings.Fields(u.Because), " ") + since})
 				}
 			}
 		}

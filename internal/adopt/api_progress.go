@@ -13,6 +13,7 @@ import (
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/fsm/recorded"
 	"github.com/varve-net/varve/internal/kit/api/apierr"
+	"github.com/varve-net/varve/internal/kit/intent"
 	"github.com/varve-net/varve/internal/replay"
 	"github.com/varve-net/varve/policy/suggest"
 	"github.com/varve-net/varve/verdict/finding"
@@ -62,6 +63,7 @@ func (s *Service) factsByNamespace(found *replay.Suggestion, window time.Duratio
 				usesKubernetes: s.WhatIf.Controllers != nil || recorded.Log(view),
 				lastNS:         lastSeen[namespace],
 				unseen:         found.Unseen,
+				scanners:       found.Scanners,
 				coverage:       found.Coverage,
 			}
 		}
@@ -100,9 +102,19 @@ func (s *Service) addTrial(ctx context.Context, found *replay.Suggestion, f *fac
 	if err != nil {
 		return apierr.FromPast(ctx, err)
 	}
-	if f.trial = t; f.isDefaultDeny {
+	f.trial = t
+	if f.isDefaultDeny {
 		return nil
 	}
+	var files []intent.File
+	for _, m := range t.manifests {
+		files = append(files, intent.File{Path: m.Source, Text: m.Text})
+	}
+	folder, err := found.Open(files)
+	if err != nil {
+		return apierr.FailedPrecondition("the trial of namespace %s: %v; start it again with `varve policy try`", f.namespace, err)
+	}
+	f.closed = folder.ClosedEntrances(f.namespace)
 	since := time.Unix(0, min(t.sinceNS, f.nowNS())).UTC().Format(time.RFC3339Nano)
 	req := &varvev1.AuditReplayRequest{Manifests: t.manifests, Since: since, OnlyChange: true}
 	r, err := s.WhatIf.ReplayCluster(ctx, req, func(*varvev1.ReplayUpdate) {})

@@ -2,11 +2,14 @@ package adopt
 
 import (
 	"context"
+	"crypto/sha256"
+	"encoding/hex"
 	"errors"
 	"fmt"
 	"maps"
 	"path"
 	"slices"
+	"strings"
 
 	"connectrpc.com/connect"
 
@@ -149,4 +152,15 @@ func (s *Service) readNote(ctx context.Context, at log.Revision) (trialnote.Note
 	e, err := log.Unmarshal(r.Event)
 	n, _ := trialnote.Read(e) // any other event has no policies
 	return n, err
+}
+
+// digestOf returns a hash of some stored manifests, whatever their order and their files.
+func digestOf(manifests []*varvev1.ReplayManifest) string {
+	var texts []string
+	for _, m := range manifests {
+		texts = append(texts, m.Text)
+	}
+	slices.Sort(texts)
+	sum := sha256.Sum256([]byte(strings.Join(texts, "\x00")))
+	return hex.EncodeToString(sum[:])
 }

@@ -2,6 +2,8 @@ package adopt
 
 import (
 	"fmt"
+	"path"
+	"path/filepath"
 	"time"
 
 	"connectrpc.com/connect"
@@ -15,6 +17,10 @@ import (
 	"github.com/varve-net/varve/internal/kit/cli/namespaced"
 	"github.com/varve-net/varve/internal/kit/cli/output"
 	"github.com/varve-net/varve/internal/kit/cli/report"
+	"github.com/varve-net/varve/internal/kit/intent"
+	"github.com/varve-net/varve/internal/x/input"
+	"github.com/varve-net/varve/internal/x/shell"
+	"github.com/varve-net/varve/policy"
 	"github.com/varve-net/varve/verdict/finding"
 )
 
@@ -43,6 +49,9 @@ Nothing is changed. The exit code is 0, or 4 if varve could not see some flows.`
 			if err != nil {
 				return err
 			}
+			for _, n := range resp.Msg.Namespaces {
+				compareWithFiles(n)
+			}
 			answer := finding.Report{Gaps: finding.DecodeGaps(resp.Msg.Doubts...)}
 			return report.Print(out, resp.Msg, answer, func() { showProgress(out, resp.Msg.Namespaces) })
 		}),
@@ -50,6 +59,47 @@ Nothing is changed. The exit code is 0, or 4 if varve could not see some flows.`
 	cmd.Flags().Var(cmdline.Lifetime(&window, defaultWindow), "window", "how long to observe without a new connection, and how long to try")
 	_ = cmd.RegisterFlagCompletionFunc("window", cobra.NoFileCompletions) // the flag exists
 	return namespaced.WithFlag(conn, out, out.WithFlag(cmd), "")
+}
+
+// compareWithFiles takes a trial's result back if its folder is here, and has other policies now.
+func compareWithFiles(n *varvev1.NamespaceProgress) {
+	if path.Base(n.TrialFolder) != n.Namespace { // any other folder may have files that were never meant
+		return
+	}
+	dir := filepath.FromSlash(n.TrialFolder)
+	manifests, err := storedManifestsIn(dir, n.Namespace)
+	isElsewhere := err == nil && manifests == nil
+	if isElsewhere || (err == nil && digestOf(manifests) == n.TrialDigest) {
+		return
+	}
+	n.Stage, n.Next, n.Commands = observed, "Try the policies again", []string{"varve policy try " + shell.Word(dir)}
+	n.Waiting, n.WaitUntilUnixNs = []string{"the files in " + dir + " differ from those of the trial"}, 0
+}
+
+// storedManifestsIn returns the policies of a namespace in a folder, as a trial stores them.
+func storedManifestsIn(dir, namespace string) (all []*varvev1.ReplayManifest, _ error) {
+	files, err := folder{dir: dir}.read()
+	for _, f := range files {
+		if path.Base(f.Path) == intent.Ledger {
+			continue
+		}
+		for o, err := range (input.File{Name: f.Path, Text: []byte(f.Text)}).Objects() {
+			if err != nil {
+				return nil, err
+			}
+			if o.Class != input.Policy {
+				continue
+			}
+			p, _, err := policy.ParseObject(f.Path, o, policy.Options{})
+			if err != nil {
+				return nil, err
+			}
+			if p.Ref.Namespace == namespace {
+				all = append(all, &varvev1.ReplayManifest{Text: policy.StoredManifest(p.Set)})
+			}
+		}
+	}
+	return all, err
 }
 
 func showProgress(out *output.Printer, all []*varvev1.NamespaceProgress) {

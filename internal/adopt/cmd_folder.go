@@ -108,7 +108,7 @@ func (f folder) write(changes []*varvev1.FolderChange) error {
 }
 
 func (f folder) writeFile(file *varvev1.FolderFile) error {
-	name, err := filepath.Localize(file.GetPath())
+	name, err := filepath.Localize(file.GetPath()) //nolint:misspell // the library spells it so
 	if err != nil {
 		return fmt.Errorf("the agent has named the file %q: %w", file.GetPath(), err)
 	}
@@ -116,7 +116,15 @@ func (f folder) writeFile(file *varvev1.FolderFile) error {
 	if err := os.MkdirAll(filepath.Dir(name), 0o777); err != nil { //nolint:gosec // the umask decides, as for the user's other files
 		return err
 	}
-	return durable.Replace(name, 0o644, func(w io.Writer) error {
+	mode := fs.FileMode(0o644)
+	if info, err := os.Stat(name); err == nil {
+		mode = info.Mode().Perm()
+		name, err = filepath.EvalSymlinks(name)
+		if err != nil {
+			return err
+		}
+	}
+	return durable.Replace(name, mode, func(w io.Writer) error {
 		_, err := io.WriteString(w, file.Text)
 		return err
 	})

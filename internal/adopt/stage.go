@@ -46,8 +46,10 @@ type facts struct {
 	coverage *varvev1.Coverage
 	blind    []string // what varve cannot see now
 
-	trial *trial // or nil
-	drops []*varvev1.AuditReplayGroup
+	trial    *trial // or nil
+	drops    []*varvev1.AuditReplayGroup
+	closed   []string // the public ports that it would close
+	scanners []string
 }
 
 func (f *facts) nowNS() int64 { return f.coverage.ToUnixNs }
@@ -68,13 +70,14 @@ func (f *facts) progress() *varvev1.NamespaceProgress {
 	out := &varvev1.NamespaceProgress{Namespace: f.namespace, Pods: uint32(f.pods), Drops: f.drops}
 	var w wait
 	if f.trial != nil && !f.isDefaultDeny {
-		out.TrialSinceUnixNs = f.trial.sinceNS
+		out.TrialSinceUnixNs, out.TrialFolder = f.trial.sinceNS, f.trial.folder
+		out.TrialDigest = digestOf(f.trial.manifests)
 	}
 	switch {
 	case f.isDefaultDeny:
-		out.Stage, out.Next = enforced, "Now and then, add what is new, and mark the rules that nothing uses"
-		out.Commands = []string{f.suggestCommand() + " --unused 30d"}
-	case len(f.drops) > 0:
+		out.Stage, out.Next = enforced, "Now and then, look for drops, and mark the rules that nothing uses"
+		out.Commands = []string{"varve audit outages", f.suggestCommand() + " --unused 30d"}
+	case len(f.drops)+len(f.closed) > 0:
 		f.addDrops(&w)
 		out.Stage, out.Next = observed, "Add the missing rules, and try again; or, if you want these drops, run `"+f.enforceCommand()+"`"
 		out.Commands = f.tryCommands()
@@ -82,6 +85,9 @@ func (f *facts) progress() *varvev1.NamespaceProgress {
 		f.addTrialTime(&w)
 		f.addUnknown(&w)
 		out.Stage, out.Next, out.Commands = tried, "Enforce the policies, with a guard", []string{f.enforceCommand()}
+		if f.scanners != nil {
+			out.Next += ". They have no rule for the rare connections of these scanners: " + phrase.List(f.scanners, namedItems)
+		}
 		delay(out, w, observed)
 	default:
 		f.addNewConnections(&w)
@@ -185,6 +191,7 @@ func (f *facts) addUnknown(w *wait) {
 }
 
 func (f *facts) addDrops(w *wait) {
+	w.reasons = append(w.reasons, f.closed[:min(len(f.closed), namedItems)]...)
 	for _, g := range f.drops[:min(len(f.drops), namedItems)] {
 		verb := "would"
 		if len(g.Missing) > 0 {

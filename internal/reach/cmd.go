@@ -63,7 +63,7 @@ The exit code is 0, or 4 if varve could not see all of the period.`,
 	flags := cmd.Flags()
 	flags.StringVar(&req.To, "to", "", "servers: "+timeline.EndSyntax+" (default anybody)")
 	flags.StringVar(&req.From, "from", "", "clients: as --to, but no DNS name (default anybody)")
-	flags.StringVar(&req.Port, "port", "", "only this port of the servers or the Service: 5432 (TCP), 53/udp, 8/icmp, or gre for all without ports")
+	flags.StringVar(&req.Port, "port", "", "only this port of the servers or Service: 5432 (TCP), 53/udp, 8/icmp, or gre for portless ones")
 	flags.Var(cmdline.FirstMomentFlag(out, &req.Since), "since", "from this revision or time on (default the whole log): "+cmdline.MomentHelp)
 	flags.Var(cmdline.MomentFlag(out, &req.Until), "until", "up to this revision or time (default now)")
 	flags.Uint32Var(&req.Hops, "hops", 1, "the most connections in a path, up to 8")

@@ -15,8 +15,9 @@ type folder struct {
 
 var folders = map[string]folder{
 	"assertion": {parts: 3}, "backends": {parts: 3}, "backup": {parts: 2}, "checks": {parts: 3}, "clustermesh": {parts: 2},
-	"condition": {parts: 2}, "credential": {parts: 2}, "dns": {parts: 3}, "encryption": {parts: 2}, "endpoint": {parts: 3}, "export": {parts: 3},
-	"group": {}, "namespace": {parts: 2}, "node": {parts: 2}, "note": {}, "restore": {parts: 2}, "service": {parts: 3}, "session": {},
+	"condition": {parts: 2}, "credential": {parts: 2}, "dns": {parts: 3}, "encryption": {parts: 2}, "endpoint": {parts: 3},
+	"export": {parts: 3}, "group": {}, "namespace": {parts: 2}, "node": {parts: 2}, "note": {}, "restore": {parts: 2},
+	"service": {parts: 3}, "session": {},
 
 	"cluster": {"addresses ca corrections keys policy recovery settings time upgrade", 2},
 	"edge":    {"bgp-advertisement bgp-cluster bgp-override bgp-peer l2 pool", 3},

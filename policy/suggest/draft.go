@@ -175,6 +175,9 @@ func (g *group) name() string {
 	if g.isNamespace {
 		return "default-deny"
 	}
+	if len(g.Labels) == 0 && slices.Contains(jobLabels, g.needs) {
+		return "jobs"
+	}
 	name := cmp.Or(g.Labels["app.kubernetes.io/name"], g.Labels["app"], g.Labels["k8s-app"], g.Labels["serving.knative.dev/service"], "all")
 	return strings.Trim(strings.Map(nameRune, strings.ToLower(name)), "-.")
 }

@@ -119,7 +119,8 @@ func (a *adoption) await(stage string, outside *testcluster.Machine) (commands [
 		errs := []error{failed, err, protojson.Unmarshal([]byte(out), r)}
 		commands = nil
 		for _, n := range r.Namespaces {
-			if commands = append(commands, n.Commands...); n.Stage != stage {
+			commands = append(commands, n.Commands...)
+			if n.Stage != stage {
 				errs = append(errs, fmt.Errorf("%v", n))
 			}
 		}
@@ -185,7 +186,9 @@ func TestFromNoPoliciesToDefaultDeny(t *testing.T) {
 	t.Log(a.must("varve policy adopt"))
 	a.must("varve policy suggest --dir policies")
 	a.must("varve policy try policies")
-	for _, command := range a.await("tried", a.outside) {
+	enforcing := a.await("tried", a.outside)
+	a.editAfterTheTrial()
+	for _, command := range enforcing {
 		a.must(command)
 	}
 	a.await("enforced", a.outside)
@@ -199,6 +202,16 @@ func TestFromNoPoliciesToDefaultDeny(t *testing.T) {
 	a.runJob()
 	a.wantClosed()
 	a.markUnused(late, next)
+}
+
+func (a *adoption) editAfterTheTrial() {
+	file := filepath.Join(a.Dir, "policies/shop/w4.yaml")
+	text, err := os.ReadFile(file)
+	a.Must(errors.Join(err, os.WriteFile(file, []byte(strings.ReplaceAll(string(text), "8080", "8081")), 0o600)))
+	if out := a.must("varve policy adopt --window 2s -n shop"); !strings.Contains(out, "differ from those of the trial") {
+		a.t.Errorf("after an edit:\n%s", out)
+	}
+	a.Must(os.WriteFile(file, text, 0o600))
 }
 
 func (a *adoption) wantClosed() {

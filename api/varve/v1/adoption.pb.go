@@ -149,6 +149,8 @@ type NamespaceProgress struct {
 	TrialSinceUnixNs int64                  `protobuf:"varint,8,opt,name=trial_since_unix_ns,json=trialSinceUnixNs,proto3" json:"trial_since_unix_ns,omitempty"` // 0: it has no trial
 	// What the trial would have dropped, without scanners, workloads that are gone, and attempts without an answer.
 	Drops         []*AuditReplayGroup `protobuf:"bytes,9,rep,name=drops,proto3" json:"drops,omitempty"`
+	TrialFolder   string              `protobuf:"bytes,10,opt,name=trial_folder,json=trialFolder,proto3" json:"trial_folder,omitempty"` // where the trial's files were, as its author wrote it
+	TrialDigest   string              `protobuf:"bytes,11,opt,name=trial_digest,json=trialDigest,proto3" json:"trial_digest,omitempty"` // changes with any policy of the trial
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -244,6 +246,20 @@ func (x *NamespaceProgress) GetDrops() []*AuditReplayGroup {
 		return x.Drops
 	}
 	return nil
+}
+
+func (x *NamespaceProgress) GetTrialFolder() string {
+	if x != nil {
+		return x.TrialFolder
+	}
+	return ""
+}
+
+func (x *NamespaceProgress) GetTrialDigest() string {
+	if x != nil {
+		return x.TrialDigest
+	}
+	return ""
 }
 
 // FolderFile is a file in a folder of policies.
@@ -666,7 +682,7 @@ const file_api_varve_v1_adoption_proto_rawDesc = "" +
 	"namespaces\x18\x01 \x03(\v2\x1b.varve.v1.NamespaceProgressR\n" +
 	"namespaces\x12.\n" +
 	"\bcoverage\x18\x02 \x01(\v2\x12.varve.v1.CoverageR\bcoverage\x121\n" +
-	"\x06doubts\x18\x03 \x03(\v2\x19.varve.finding.v1.FindingR\x06doubts\"\xb3\x02\n" +
+	"\x06doubts\x18\x03 \x03(\v2\x19.varve.finding.v1.FindingR\x06doubts\"\xf9\x02\n" +
 	"\x11NamespaceProgress\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x14\n" +
 	"\x05stage\x18\x02 \x01(\tR\x05stage\x12\x12\n" +
@@ -676,7 +692,10 @@ const file_api_varve_v1_adoption_proto_rawDesc = "" +
 	"\x04next\x18\x06 \x01(\tR\x04next\x12\x1a\n" +
 	"\bcommands\x18\a \x03(\tR\bcommands\x12-\n" +
 	"\x13trial_since_unix_ns\x18\b \x01(\x03R\x10trialSinceUnixNs\x120\n" +
-	"\x05drops\x18\t \x03(\v2\x1a.varve.v1.AuditReplayGroupR\x05drops\"4\n" +
+	"\x05drops\x18\t \x03(\v2\x1a.varve.v1.AuditReplayGroupR\x05drops\x12!\n" +
+	"\ftrial_folder\x18\n" +
+	" \x01(\tR\vtrialFolder\x12!\n" +
+	"\ftrial_digest\x18\v \x01(\tR\vtrialDigest\"4\n" +
 	"\n" +
 	"FolderFile\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x12\n" +

@@ -16,10 +16,12 @@ type cluster struct {
 	running     []suggest.Workload            // also those of other clusters
 	byNamespace map[string][]suggest.Workload // only those of this cluster
 	pods        map[string][]*fsm.Endpoint    // by [suggest.Workload.String]
+	specs       map[string][]*policy.Spec     // the results of inForce, by the same key
 }
 
 func newCluster(view fsm.View) *cluster {
 	c := &cluster{view: view, byNamespace: map[string][]suggest.Workload{}, pods: map[string][]*fsm.Endpoint{}}
+	c.specs = map[string][]*policy.Spec{}
 	for e := range view.AllEndpoints() {
 		w, known := c.workloadOf(e)
 		if !known {
@@ -62,12 +64,17 @@ func (c *cluster) labelsOf(w suggest.Workload) policy.Labels {
 
 // inForce returns the specs that select a workload.
 func (c *cluster) inForce(w suggest.Workload) (all []*policy.Spec) {
+	key := w.String()
+	if all, known := c.specs[key]; known {
+		return all
+	}
 	labels := c.labelsOf(w)
 	for _, namespace := range []string{"", w.Namespace} {
 		for p := range c.view.PoliciesIn(namespace) {
 			all = append(all, selecting(p.Policy, labels)...)
 		}
 	}
+	c.specs[key] = all
 	return all
 }
 
@@ -104,7 +111,7 @@ func (c *cluster) isolates(w suggest.Workload, d policy.Direction) bool {
 
 // isOpen reports whether the policies in force let a workload use a port with a peer, and with which limit.
 func (c *cluster) isOpen(w suggest.Workload, d policy.Direction, peer suggest.Party, port Port) (only *suggest.Content, is bool) {
-	ports := c.allowing(c.inForce(w), d, end{w, peer}, port)
+	ports := c.allowing(c.inForce(w), d, end{subject: w, peer: peer}, port)
 	if ports == nil {
 		return nil, !c.isolates(w, d)
 	}

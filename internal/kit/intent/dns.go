@@ -75,7 +75,7 @@ func (p *Plan) forDNS(flows []suggest.Flow) (out []suggest.Flow) {
 			isLimited[f.From.Workload.Namespace] = true
 		}
 	}
-	forAll, isPublic := map[[2]string]bool{}, map[string]bool{}
+	forAll, answersAll := map[[2]string]bool{}, map[string]bool{}
 	mayShare := func(namespace string, r resolver) bool {
 		key := [2]string{namespace, p.nameOf(r.Party)}
 		if _, known := forAll[key]; !known {
@@ -86,8 +86,8 @@ func (p *Plan) forDNS(flows []suggest.Flow) (out []suggest.Flow) {
 
 	for _, name := range slices.Sorted(maps.Keys(ofCluster)) {
 		r := ofCluster[name]
-		_, isPublic[name] = p.cluster.isOpen(*r.Workload, policy.Ingress, suggest.Party{AnyPod: true}, Port{"UDP", r.port})
-		if isPublic[name] {
+		_, answersAll[name] = p.cluster.isOpen(*r.Workload, policy.Ingress, suggest.Party{AnyPod: true}, Port{"UDP", r.port})
+		if answersAll[name] {
 			out = append(out, r.flows(suggest.Party{AnyPod: true}, suggest.Evidence{})...)
 		}
 		r.Covered = true
@@ -111,7 +111,7 @@ func (p *Plan) forDNS(flows []suggest.Flow) (out []suggest.Flow) {
 			out = append(out, shared.flows(suggest.Party{AllOf: namespace}, suggest.Evidence{Count: f.Evidence.Count})...)
 			client.Covered = client.Only == nil || !needsProxy[p.nameOf(client)]
 		}
-		r.Covered = r.isClusterWide && isPublic[p.nameOf(r.Party)]
+		r.Covered = r.isClusterWide && answersAll[p.nameOf(r.Party)]
 		if r.Covered {
 			wide := r
 			wide.Covered = false

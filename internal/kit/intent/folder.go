@@ -35,15 +35,19 @@ type Folder struct {
 	// Warnings are about the files.
 	Warnings []string
 
-	plan      *Plan
-	files     []*file
-	suggested map[string]map[string]bool // the lines of each namespace's ledger
-	ledgers   map[string]string          // their texts as they were, by their paths
+	plan        *Plan
+	files       []*file
+	byNamespace map[string][]*file         // the files with a policy of each namespace; "" has those with a cluster-wide one
+	paths       map[string]bool            // of files
+	suggested   map[string]map[string]bool // the lines of each namespace's ledger
+	ledgers     map[string]string          // their texts as they were, by their paths
 }
 
 // Open reads a folder. The error names a file with a mistake.
 func (p *Plan) Open(files []File) (*Folder, error) {
 	f := &Folder{plan: p, suggested: map[string]map[string]bool{}, ledgers: map[string]string{}}
+	f.byNamespace, f.paths = map[string][]*file{}, map[string]bool{}
+	paths := map[policy.Ref]string{}
 	for _, x := range files {
 		if path.Base(x.Path) == Ledger {
 			f.ledgers[x.Path] = x.Text
@@ -56,7 +60,16 @@ func (p *Plan) Open(files []File) (*Folder, error) {
 		if err := manifest.setText(x.Text); err != nil {
 			return nil, err
 		}
-		f.files = append(f.files, manifest)
+		for _, w := range manifest.policies {
+			if other, isTwice := paths[w.Ref]; isTwice {
+				return nil, fmt.Errorf("%s: %s has the policy %s too; keep only one of them in the folder", x.Path, other, w.Ref)
+			}
+			paths[w.Ref] = x.Path
+			if others := f.byNamespace[w.Ref.Namespace]; len(others) == 0 || others[len(others)-1] != manifest {
+				f.byNamespace[w.Ref.Namespace] = append(others, manifest)
+			}
+		}
+		f.files, f.paths[x.Path] = append(f.files, manifest), true
 	}
 	return f, nil
 }
@@ -77,7 +90,7 @@ func (f *Folder) record(line string) bool {
 // specsOf returns the specs in the folder that select a workload, but not those that only wait for a first run.
 func (f *Folder) specsOf(w suggest.Workload) (all []*policy.Spec) {
 	labels := f.plan.cluster.labelsOf(w)
-	for _, x := range f.files {
+	for _, x := range slices.Concat(f.byNamespace[""], f.byNamespace[w.Namespace]) {
 		for _, p := range x.policies {
 			isNear := p.Ref.Namespace == w.Namespace || p.Ref.Namespace == ""
 			if isNear && !strings.HasPrefix(p.Ref.Name, unseenPrefix) {
@@ -90,7 +103,7 @@ func (f *Folder) specsOf(w suggest.Workload) (all []*policy.Spec) {
 
 // allows reports whether some specs have a rule for a need.
 func (f *Folder) allows(specs []*policy.Spec, subject suggest.Workload, n *suggest.Need) bool {
-	ports := f.plan.cluster.allowing(specs, directionOf(n), end{subject, n.Peer}, Port{n.Protocol, n.Port})
+	ports := f.plan.cluster.allowing(specs, directionOf(n), end{subject: subject, peer: n.Peer}, Port{n.Protocol, n.Port})
 	if only := n.Subject.Only; only != nil && only.DNS != nil { // names are learned only through a DNS rule
 		return slices.ContainsFunc(ports, func(p policy.Port) bool { return p.DNS != nil })
 	}
@@ -127,10 +140,28 @@ func (f *Folder) missing() map[*suggest.Need]bool {
 		}
 	}
 	if slices.Sort(declined); declined != nil {
-		f.Warnings = append(f.Warnings, fmt.Sprintf("the folder denies %s, whose rules were suggested before; to get one again, delete its line in %s",
-			phrase.List(declined, named), Ledger))
+		const text = "the folder denies %s, whose rules were suggested before; to get one again, delete its line in %s"
+		f.Warnings = append(f.Warnings, fmt.Sprintf(text, phrase.List(declined, named), Ledger))
 	}
 	return all
+}
+
+// ClosedEntrances says which public ports of a namespace the folder would close, before any client shows that.
+func (f *Folder) ClosedEntrances(namespace string) (all []string) {
+	for n := range f.plan.Needs() {
+		isEntrance := n.Ingress && n.Peer.CIDR != "" && n.Evidence.Reason != ""
+		if !isEntrance || n.Namespace() != namespace {
+			continue
+		}
+		w := *n.Subject.Workload
+		specs := slices.Concat(f.specsOf(w), f.plan.cluster.inForce(w))
+		isIsolated := slices.ContainsFunc(specs, func(s *policy.Spec) bool { return policy.Isolates(s, policy.Ingress) })
+		if isIsolated && !f.allows(specs, w, n) {
+			all = append(all, fmt.Sprintf("%s, but no rule admits %s at %d/%s", n.Evidence.Reason, n.Peer, n.Port, n.Protocol))
+		}
+	}
+	slices.Sort(all)
+	return slices.Compact(all)
 }
 
 // Complete adds the rules that the folder lacks.

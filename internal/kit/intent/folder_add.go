@@ -17,11 +17,14 @@ const unseenPrefix = "unseen-"
 func (f *Folder) add(p suggest.Policy) error {
 	plain, cilium := split(p)
 	isNewDefault := p.IsForNamespace && f.record(p.Metadata.Namespace+"/* default deny")
+	if plain.count()+cilium.count() == 0 && !isNewDefault {
+		return nil
+	}
 	home, _ := f.policyFor(p, policy.KindNetworkPolicy, policy.KindCiliumNetworkPolicy)
 	if home != nil {
 		plain, cilium = f.onlyIsolated(p.Example, plain), f.onlyIsolated(p.Example, cilium)
 	}
-	if plain.count()+cilium.count() == 0 && (home != nil || !isNewDefault) {
+	if plain.count()+cilium.count() == 0 && home != nil {
 		return nil
 	}
 	if home == nil {
@@ -52,6 +55,9 @@ func (f *Folder) onlyIsolated(w suggest.Workload, rules sections) sections {
 
 // addOfKind adds rules to the workload's policy of a kind. If there is none, or it cannot be edited, home gets a new one.
 func (f *Folder) addOfKind(home *file, p suggest.Policy, kind policy.Kind, rules sections) error {
+	if rules.count() == 0 {
+		return nil
+	}
 	x, ref := f.policyFor(p, kind)
 	rest := document{kind: kind, metadata: f.free(kind, p.Metadata), subject: p.Spec.Subject}
 	for _, d := range bothDirections {
@@ -76,7 +82,7 @@ func (f *Folder) addOfKind(home *file, p suggest.Policy, kind policy.Kind, rules
 func (f *Folder) policyFor(p suggest.Policy, kinds ...policy.Kind) (*file, policy.Ref) {
 	c := f.plan.cluster
 	own, unlabelled := c.labelsOf(p.Example), c.labelsOf(suggest.Workload{Namespace: p.Metadata.Namespace})
-	for _, x := range f.files {
+	for _, x := range f.byNamespace[p.Metadata.Namespace] {
 		for _, w := range x.policies {
 			isOfKind := w.Ref.Namespace == p.Metadata.Namespace && slices.Contains(kinds, w.Ref.Kind) && len(w.Specs) == 1
 			if !isOfKind || strings.HasPrefix(w.Ref.Name, unseenPrefix) || !w.Specs[0].Selects(own) {
@@ -98,17 +104,18 @@ func (f *Folder) policyFor(p suggest.Policy, kinds ...policy.Kind) (*file, polic
 func (f *Folder) newFile(namespace, name string) *file {
 	x := &file{Change: Change{Created: true}, cluster: f.plan.in.View.Cluster()}
 	x.Path = path.Join(namespace, name+".yaml")
-	for n := 2; slices.ContainsFunc(f.files, func(other *file) bool { return other.Path == x.Path }); n++ {
+	for n := 2; f.paths[x.Path]; n++ {
 		x.Path = path.Join(namespace, fmt.Sprint(name, "-", n, ".yaml"))
 	}
-	f.files = append(f.files, x)
+	f.files, f.paths[x.Path] = append(f.files, x), true
+	f.byNamespace[namespace] = append(f.byNamespace[namespace], x)
 	return x
 }
 
 // free returns a name that no policy of a kind has in the folder.
 func (f *Folder) free(kind policy.Kind, wanted suggest.Metadata) suggest.Metadata {
 	ref := policy.Ref{Kind: kind, Namespace: wanted.Namespace, Name: wanted.Name}
-	for n := 2; slices.ContainsFunc(f.files, func(x *file) bool { return x.find(ref) != nil }); n++ {
+	for n := 2; slices.ContainsFunc(f.byNamespace[ref.Namespace], func(x *file) bool { return x.find(ref) != nil }); n++ {
 		ref.Name = fmt.Sprint(wanted.Name, "-", n)
 	}
 	return suggest.Metadata{Name: ref.Name, Namespace: ref.Namespace}
@@ -152,7 +159,8 @@ func (p *Plan) policiesOfUnseen(u Unseen) string {
 	pod := podOf(u.Controller)
 	selector := suggest.NewIndex(nil, append([]suggest.Workload{pod}, p.cluster.byNamespace[u.Namespace]...)).Selector(pod)
 	comment := "# " + u.String() + ", so its connections are not known\n"
-	own := document{policy.KindNetworkPolicy, suggest.Metadata{Name: unseenPrefix + u.Name, Namespace: u.Namespace}, selector, bothDirections, sections{}}
+	own := document{kind: policy.KindNetworkPolicy, subject: selector, isolates: bothDirections}
+	own.metadata = suggest.Metadata{Name: unseenPrefix + u.Name, Namespace: u.Namespace}
 	own.rules[policy.Egress] = []string{comment + "- {}\n"}
 	if !u.IsCronJob() {
 		own.rules[policy.Ingress] = own.rules[policy.Egress]

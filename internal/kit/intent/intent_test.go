@@ -21,7 +21,7 @@ import (
 // scene is a cluster with some connections. A party is "NAMESPACE/APP", an entity, a CIDR or a DNS name.
 type scene struct {
 	*memlog.Log
-	t    *testing.T
+	t    testing.TB
 	in   Input
 	pods byte
 }
@@ -89,7 +89,8 @@ func public(x *eventpb.ServiceSet) {
 
 // saw adds a connection, over UDP if its port is 53.
 func (s *scene) saw(from, to string, port uint32) *Connection {
-	f := suggest.Flow{From: party(from), To: party(to), Protocol: "TCP", Port: port, Evidence: suggest.Evidence{Count: 2, FirstNS: 1, LastNS: 5}}
+	f := suggest.Flow{From: party(from), To: party(to), Protocol: "TCP", Port: port}
+	f.Evidence = suggest.Evidence{Count: 2, FirstNS: 1, LastNS: 5}
 	if port == dnsPort {
 		f.Protocol = "UDP"
 	}
@@ -126,7 +127,8 @@ func (s *scene) wantNeeds(want ...string) {
 }
 
 func (s *scene) enforce(spec string) {
-	s.Admin(testevent.Policies(s.t, "{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: p, namespace: shop}, spec: "+spec+"}")...)
+	const head = "{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: p, namespace: shop}, spec: "
+	s.Admin(testevent.Policies(s.t, head+spec+"}")...)
 }
 
 func TestAPublicServiceAdmitsTheNextCustomer(t *testing.T) {
@@ -139,6 +141,62 @@ func TestAPublicServiceAdmitsTheNextCustomer(t *testing.T) {
 
 	s.enforce("{podSelector: {}, ingress: [{from: [{ipBlock: {cidr: 203.0.113.0/24}}]}]}")
 	s.wantNeeds("web from 203.0.113.1/32 8080", "web from 203.0.113.2/32 22")
+}
+
+func TestWhatWasClosedSinceStaysClosed(t *testing.T) {
+	t.Parallel()
+	s := newScene(t, "shop/web", "shop/db")
+	s.saw("shop/web", "shop/db", 5432)
+	s.saw("shop/web", "shop/db", 22)
+	s.saw("shop/db", "192.0.2.1/32", 22)
+	s.saw("shop/db", "backup.example.com", 443)
+	s.enforce(`{podSelector: {matchLabels: {app: db}}, ingress: [{ports: [{port: 5432}]}],
+		egress: [{to: [{ipBlock: {cidr: 192.0.2.0/24}}], ports: [{port: 443}]}]}`)
+	s.wantNeeds("web to db 5432", "db from web 5432", "db to backup.example.com 443")
+}
+
+func TestAllowingAllIsNoDefaultDeny(t *testing.T) {
+	t.Parallel()
+	s := newScene(t, "shop/web")
+	for rules, want := range map[string]bool{"ingress: [{}], egress: [{}]": false, "egress: [{}]": false, "egress: []": true} {
+		s.enforce("{podSelector: {}, policyTypes: [Ingress, Egress], " + rules + "}")
+		if got := s.plan().IsDefaultDeny("shop"); got != want {
+			t.Errorf("%s: %t", rules, got)
+		}
+	}
+}
+
+func TestAServiceThatBecomesPublicIsNoticed(t *testing.T) {
+	t.Parallel()
+	s := newScene(t, "shop/web", "shop/db")
+	s.saw("shop/web", "shop/db", 5432)
+	s.service("shop/db", "db", 80, 8080, public)
+	f, err := s.plan().Open([]File{{"db.yaml", firstDB}})
+	if err != nil || !strings.Contains(fmt.Sprint(f.ClosedEntrances("shop")), "Service shop/db is public") {
+		t.Errorf("%v: %v", err, f.ClosedEntrances("shop"))
+	}
+	s.enforce("{podSelector: {}, ingress: [{from: [{podSelector: {}}]}]}")
+	if got := s.plan().Warnings; !strings.Contains(fmt.Sprint(got), "Service shop/db is public, but") {
+		t.Errorf("warnings: %v", got)
+	}
+}
+
+func TestDeadServersOutsideMakeNoScanner(t *testing.T) {
+	t.Parallel()
+	s := newScene(t, "shop/worker", "shop/queue")
+	for i := range 2 * scanTargets {
+		s.saw("shop/worker", fmt.Sprintf("192.0.2.%d/32", i), 443).Unanswered = true
+	}
+	s.saw("shop/worker", "shop/queue", 5672)
+	s.wantNeeds("worker to queue 5672", "queue from worker 5672")
+}
+
+func TestACopyInTheFolderIsRefused(t *testing.T) {
+	t.Parallel()
+	_, err := newScene(t).plan().Open([]File{{"old/db.yaml", firstDB}, {"shop/db.yaml", firstDB}})
+	if !strings.Contains(fmt.Sprint(err), "old/db.yaml") {
+		t.Error(err)
+	}
 }
 
 func TestDNSIsOneRuleUnlessItIsLimited(t *testing.T) {

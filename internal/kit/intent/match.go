@@ -24,6 +24,9 @@ func protocolName(number uint8) string { return strings.ToUpper(policy.ProtocolN
 type end struct {
 	subject suggest.Workload
 	peer    suggest.Party
+	// inDoubt lets a rule count that may have the peer or the port: the addresses of names and nodes are not known, nor the
+	// names of ports without a pod.
+	inDoubt bool
 }
 
 // anyPod stands for a pod about which nothing is known.
@@ -36,7 +39,12 @@ func (c *cluster) allowing(specs []*policy.Spec, d policy.Direction, e end, port
 	if d == policy.Egress {
 		server = e.peer.Workload
 	}
-	matches := c.matcherOf(e.peer)
+	isCertain := c.matcherOf(e.peer)
+	matches := func(p policy.Peer) bool { return isCertain(p) || (e.inDoubt && mayHave(p, e.peer)) }
+	lacksPort := func(p policy.Port) bool {
+		isUnknown := p.Name != "" && server != nil && c.pods[server.String()] == nil
+		return !c.hasPort(p, server, port) && (!e.inDoubt || !isUnknown)
+	}
 	for _, s := range specs {
 		for _, r := range s.Rules {
 			allows := r.Section.Direction() == d && !r.Section.Denies() && !r.Section.Passes()
@@ -46,10 +54,21 @@ func (c *cluster) allowing(specs []*policy.Spec, d policy.Direction, e end, port
 			if r.AllPorts {
 				all = append(all, policy.Port{})
 			}
-			all = append(all, slices.DeleteFunc(slices.Clone(r.Ports), func(p policy.Port) bool { return !c.hasPort(p, server, port) })...)
+			all = append(all, slices.DeleteFunc(slices.Clone(r.Ports), lacksPort)...)
 		}
 	}
 	return all
+}
+
+// mayHave reports whether the peer of a rule is of another kind than a party, and may have the same address.
+func mayHave(p policy.Peer, party suggest.Party) bool {
+	switch {
+	case party.Workload != nil:
+		return p.Inside
+	case party.Entity == "" && party.CIDR != "":
+		return p.FQDN != policy.FQDNSelector{} || strings.HasPrefix(string(p.Entity), "world-") || p.Entity == policy.EntityKubeAPIServer
+	}
+	return p.Selector == nil && p.FQDN == policy.FQDNSelector{}
 }
 
 // hasPort reports whether the port of a rule is one of a server. That is nil if it is no workload.
@@ -76,8 +95,8 @@ func (c *cluster) matcherOf(party suggest.Party) func(policy.Peer) bool {
 	if party.Workload != nil {
 		labels := c.labelsOf(*party.Workload)
 		return func(p policy.Peer) bool {
-			isLocal := p.Entity.MatchesPods() && !party.Workload.IsRemote()
-			return isLocal || p.Entity == policy.EntityAll || (p.Selector != nil && p.Selector.Matches(labels))
+			byEntity := p.Entity == policy.EntityAll || (p.Entity.MatchesPods() && !party.Workload.IsRemote())
+			return byEntity || (p.Selector != nil && p.Selector.Matches(labels))
 		}
 	}
 	if party.Entity != "" && party.Entity != string(policy.EntityWorld) {

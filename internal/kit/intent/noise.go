@@ -3,6 +3,7 @@ package intent
 import (
 	"fmt"
 	"maps"
+	"net/netip"
 	"slices"
 	"strings"
 
@@ -50,11 +51,24 @@ func (p *Plan) attemptsByClient() map[string]*attempts {
 		}
 		if c.Allowed && !c.Unanswered {
 			all[client].worked[p.targetOf(c.Flow)] += c.Evidence.Count
-		} else {
+		} else if p.isInside(c.To) { // servers outside may just be down
 			all[client].failed[p.targetOf(c.Flow)] += c.Evidence.Count
 		}
 	}
 	return all
+}
+
+// isInside reports whether a party is a pod, a node, or an address for pods.
+func (p *Plan) isInside(party suggest.Party) bool {
+	if party.Workload != nil || party.Entity != "" {
+		return true
+	}
+	for n := range p.in.View.Nodes() {
+		if slices.ContainsFunc(n.EndpointCIDRs, func(r netip.Prefix) bool { return contains(r.String(), party.CIDR) }) {
+			return true
+		}
+	}
+	return false
 }
 
 // withoutNoise returns the allowed connections, but not those of scanners, and no TCP that was never answered.
@@ -65,21 +79,29 @@ func (p *Plan) withoutNoise() (kept []suggest.Flow) {
 			scanners[client] = count
 		}
 	}
+	refused := map[string][]string{} // what a scanner has reached, and will not
 	for _, c := range p.in.Connections {
 		client, target := p.nameOf(c.From), p.targetOf(c.Flow)
 		uses, works := byClient[client].worked[target]
 		scans, isScanner := scanners[client]
+		isLookup := c.Port == dnsPort && works
 		switch {
 		case !c.Allowed:
-		case isScanner && uses <= regularFactor*scans && (c.Port != dnsPort || !works):
+		case isScanner && uses <= regularFactor*scans && !isLookup:
 			p.ignored = append(p.ignored, c.Flow)
-			p.warn("%s looks like a scanner, so it gets rules only for the connections that it uses often", client)
+			if works {
+				refused[client] = append(refused[client], target)
+			}
 		case !works && c.Protocol == "TCP":
 			p.ignored = append(p.ignored, c.Flow)
 			unanswered[client+" to "+target] = true
 		default:
 			kept = append(kept, c.Flow)
 		}
+	}
+	p.Scanners = slices.Sorted(maps.Keys(refused))
+	for client, targets := range refused {
+		p.warn("%s looks like a scanner, so it gets no rule for %s; add those that it needs", client, phrase.List(slices.Compact(targets), named))
 	}
 	if len(unanswered) > 0 {
 		p.warn("no rule for what has never got an answer: %s", phrase.List(slices.Sorted(maps.Keys(unanswered)), named))

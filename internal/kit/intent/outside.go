@@ -46,7 +46,12 @@ func (p *Plan) forUnnamedServers(flows []suggest.Flow) (out []suggest.Flow) {
 		l := byClient[p.nameOf(f.From)]
 		hasLiteralAddress := !l.isUnwatched || (l.watchedNS != 0 && f.Evidence.LastNS > l.watchedNS)
 		switch {
-		case hasLiteralAddress || !isToInternet(f):
+		case hasLiteralAddress || !isToAddress(f):
+			out = append(out, f)
+		case !isPublic(f.To.CIDR):
+			if p.namespaces[f.From.Workload.Namespace] {
+				p.warn("%s has rules for private addresses, which may change; %s", p.nameOf(f.From), namesHint)
+			}
 			out = append(out, f)
 		case l.named[portOf(f)]: // it is from the time before the names were seen
 		default:
@@ -56,11 +61,17 @@ func (p *Plan) forUnnamedServers(flows []suggest.Flow) (out []suggest.Flow) {
 	return out
 }
 
-func isToInternet(f suggest.Flow) bool {
-	server, err := netip.ParsePrefix(f.To.CIDR)
-	isPublic := err == nil && server.Addr().IsGlobalUnicast() && !server.Addr().IsPrivate()
-	isOfPod := f.From.Workload != nil && f.To.Entity == ""
-	return isPublic && isOfPod && f.Port != dnsPort
+const namesHint = `to get names, apply a DNS rule with matchPattern "*" first`
+
+// isToAddress reports whether a pod has used an address outside for something else than DNS.
+func isToAddress(f suggest.Flow) bool {
+	isOutside := f.To.CIDR != "" && f.To.Entity == ""
+	return f.From.Workload != nil && isOutside && f.Port != dnsPort
+}
+
+func isPublic(cidr string) bool {
+	server, err := netip.ParsePrefix(cidr)
+	return err == nil && server.Addr().IsGlobalUnicast() && !server.Addr().IsPrivate()
 }
 
 // toTheWorld returns the flow itself if the policies in force do not allow more.
@@ -80,8 +91,8 @@ func (p *Plan) toTheWorld(f suggest.Flow) (all []suggest.Flow) {
 		}
 	}
 	if p.namespaces[f.From.Workload.Namespace] {
-		p.warn("%s may reach the whole world at %d/%s, since varve has not seen its DNS responses; "+
-			"to get names, apply a DNS rule with matchPattern \"*\" first", p.nameOf(f.From), f.Port, f.Protocol)
+		p.warn("%s may reach the whole world at %d/%s, since varve has not seen its DNS responses; %s",
+			p.nameOf(f.From), f.Port, f.Protocol, namesHint)
 	}
 	return all
 }

@@ -46,6 +46,9 @@ type Plan struct {
 	// Unseen are the workloads that have not run in the period, in all namespaces.
 	Unseen []Unseen
 
+	// Scanners are the names of the clients whose rare connections get no rule, sorted.
+	Scanners []string
+
 	in      Input
 	cluster *cluster
 	index   suggest.Index
@@ -64,7 +67,7 @@ func New(in Input) *Plan {
 		all = append(all, c.Flow)
 	}
 	p.index = suggest.NewIndex(all, p.cluster.running)
-	p.kept = p.withoutGone(p.withoutPortless(p.withoutNoise()))
+	p.kept = p.withoutClosed(p.withoutGone(p.withoutPortless(p.withoutNoise())))
 	p.Unseen = p.findUnseen(all)
 	for _, f := range p.kept {
 		p.include(f.From.Workload)
@@ -135,17 +138,26 @@ func (p *Plan) LastSeen() map[string]int64 {
 	return all
 }
 
-// IsDefaultDeny reports whether a namespace has pods, and the policies in force isolate each in both directions.
+// unusualPort is open only by a rule for all ports.
+var unusualPort = Port{"TCP", 1}
+
+// IsDefaultDeny reports whether a namespace has pods, and the policies in force close each in both directions, unless a rule
+// names the peer or the port.
 func (p *Plan) IsDefaultDeny(namespace string) bool {
 	pods := p.cluster.byNamespace[namespace]
 	return len(pods) > 0 && !slices.ContainsFunc(pods, func(w suggest.Workload) bool {
-		return !p.cluster.isolates(w, policy.Ingress) || !p.cluster.isolates(w, policy.Egress)
+		_, admitsAll := p.cluster.isOpen(w, policy.Ingress, suggest.Party{AnyPod: true}, unusualPort)
+		_, reachesAll := p.cluster.isOpen(w, policy.Egress, suggest.Party{AnyPod: true}, unusualPort)
+		return admitsAll || reachesAll
 	})
 }
 
 // withoutPortless removes the flows that no rule can allow.
 func (p *Plan) withoutPortless(flows []suggest.Flow) []suggest.Flow {
 	return slices.DeleteFunc(flows, func(f suggest.Flow) bool {
+		if f.Protocol == "TCP" || f.Protocol == "UDP" { // the search by name is slow
+			return false
+		}
 		protocol, isPortless := policy.ParseProtocol(f.Protocol)
 		for _, w := range []*suggest.Workload{f.From.Workload, f.To.Workload} {
 			if isPortless && w != nil {

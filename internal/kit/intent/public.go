@@ -99,7 +99,7 @@ func (p *Plan) entrances(flows []suggest.Flow) (all []entrance) {
 		}
 		ranges, reason := everywhere, fmt.Sprintf("Service %s is public", x.Ref)
 		if len(x.SourceRanges) > 0 {
-			ranges, reason = x.SourceRanges, fmt.Sprintf("the source ranges of Service %s", x.Ref)
+			ranges, reason = x.SourceRanges, fmt.Sprintf("Service %s has source ranges", x.Ref)
 		}
 		for _, b := range slices.Concat(p.backendsOf(x.Ref), selectedBy(x, servers[x.Ref.Namespace])) {
 			all = append(all, entrance{b.server, b.Port, ranges, reason})
@@ -138,6 +138,9 @@ func (p *Plan) forPublicServers(flows []suggest.Flow) []suggest.Flow {
 			if isOpen && !slices.ContainsFunc(wide[target], func(have *suggest.Flow) bool { return have.From.CIDR == f.From.CIDR }) {
 				wide[target] = append(wide[target], new(f))
 			}
+		}
+		if wide[target] == nil && e.reason != "" && p.namespaces[e.server.Workload.Namespace] {
+			p.warn("%s, but the policies in force do not admit all its clients to %s; add that rule if you want them to", e.reason, target)
 		}
 	}
 	flows = slices.DeleteFunc(flows, func(f suggest.Flow) bool {
