@@ -39,6 +39,7 @@ func (k callKind) repeatable() bool { return k == reads || k == changesWithID }
 var callKinds = map[string]callKind{
 	varvev1connect.LogServiceAppendProcedure: changesWithID, // its events have the ids
 
+	varvev1connect.AdoptionServiceTryProcedure:            changesOnce,
 	varvev1connect.CertificateServiceCreateProcedure:      changesOnce,
 	varvev1connect.CertificateServiceRevokeProcedure:      changesOnce,
 	varvev1connect.ClusterMeshServiceConnectProcedure:     changesOnce,

@@ -55,8 +55,11 @@ func (s *Service) Try(
 // notesOf returns the notes for a request, by namespace.
 func notesOf(view fsm.View, req *varvev1.TryPoliciesRequest) (map[string][]trialnote.Note, error) {
 	if req.End != "" {
-		if _, exists := lastNote(view, req.End); !exists || len(req.Manifests) > 0 {
-			return nil, apierr.Invalid("end: give a namespace that has a trial, and no manifest; `varve policy adopt` lists the trials")
+		if len(req.Manifests) > 0 {
+			return nil, apierr.Invalid("end: cannot be combined with manifests")
+		}
+		if _, exists := lastNote(view, req.End); !exists {
+			return nil, apierr.NotFound("end: namespace %.300q has no trial; `varve policy adopt` shows the trials", req.End)
 		}
 		return map[string][]trialnote.Note{req.End: {{Namespace: req.End}}}, nil
 	}

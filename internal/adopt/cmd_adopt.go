@@ -28,12 +28,12 @@ func adoptCommand(conn *connection.Connection, out *output.Printer) *cobra.Comma
 	var window time.Duration
 	cmd := &cobra.Command{
 		Use:   "adopt",
-		Short: "Show how far each namespace is from default deny, and its next step",
+		Short: "Show each namespace's next step towards default deny",
 		Long: `
 Show the stage of each namespace, why it must wait, and the commands of its next step.
 
   open      its connections are not known yet
-  observed  no new connection has appeared for --window, and each workload has run
+  observed  no new connection for --window, and each workload has run
   tried     its proposed policies would have dropped nothing for --window
   enforced  policies isolate each of its pods in both directions
 

@@ -69,7 +69,7 @@ of the period are gone, or none is recorded. "varve policy adopt" says when to g
 		"only flows seen since this `time`: "+cmdline.TimeHelp+" (default the whole record)")
 	flags.Var(cmdline.UntilFlag(out, &req.Until), "until", "only flows seen until this `time`")
 	flags.BoolVar(&req.ThisNode, "this-node", false, "only the flows that this node has recorded; no policy selects a whole namespace then")
-	flags.StringVar(&dir, "dir", "", "write the policies into this `folder`, and keep what it has")
+	flags.StringVar(&dir, "dir", "", "write the policies into this folder, and keep what it has")
 	flags.Var(cmdline.Duration(&unused, 0), "unused", "with --dir, mark the rules that nothing has used for this long, such as 30d")
 	cmdline.HideZeroDuration(flags.Lookup("unused"))
 	_ = cmd.MarkFlagDirname("dir")                                        // the flag exists

@@ -49,7 +49,7 @@ A new trial replaces the earlier one of the same namespace.`,
 			return out.Print(resp.Msg, func() { showTrials(out, resp.Msg.Trials) })
 		}),
 	}
-	cmd.Flags().StringVar(&req.End, "end", "", "end the trial of this `namespace`")
+	cmd.Flags().StringVar(&req.End, "end", "", "end the trial of this namespace")
 	_ = cmd.RegisterFlagCompletionFunc("end", complete.Flag(conn, complete.Namespaces)) // the flag exists
 	return gitops.WithTree(out.WithFlag(cmd))
 }

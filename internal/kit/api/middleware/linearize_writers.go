@@ -24,6 +24,7 @@ const (
 var Writers = map[string]decider{
 	varvev1connect.PolicyServiceApplyProcedure:            afterCatchUp,
 	varvev1connect.PolicyServiceDeleteProcedure:           afterCatchUp,
+	varvev1connect.AdoptionServiceTryProcedure:            afterCatchUp,
 	varvev1connect.ObjectServiceApplyProcedure:            afterCatchUp,
 	varvev1connect.ServiceServiceApplyProcedure:           afterCatchUp,
 	varvev1connect.ServiceServiceDeleteProcedure:          afterCatchUp,
