@@ -19,8 +19,11 @@ rules:
 - apiGroups: [discovery.k8s.io]
   resources: [endpointslices]
   verbs: [get, list, watch]
-- apiGroups: [apps, batch]
-  resources: [deployments, statefulsets, cronjobs] # suggestions must know the workloads that have no pod now
+- apiGroups: [apps]
+  resources: [deployments, statefulsets] # suggestions must know the workloads that have no pod now
+  verbs: [list]
+- apiGroups: [batch]
+  resources: [cronjobs]
   verbs: [list]
 - apiGroups: [multicluster.x-k8s.io]
   resources: [serviceexports, serviceimports]

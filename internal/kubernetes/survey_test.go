@@ -273,6 +273,9 @@ func TestTheManifestLetsVarveListForeignKinds(t *testing.T) {
 			want[resourceOf(kind)+"."+row.Group] = true
 		}
 	}
+	for _, r := range controllerResources {
+		want[r.GroupResource().String()] = true
+	}
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Errorf("(-input.Ignored +manifest):\n%s", diff)
 	}
