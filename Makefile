@@ -170,7 +170,7 @@ test-race: deps-test deps-race test-programs ## Run the tests of the packages wi
 test-programs: deps-go
 	$(FAST) $(GO) build -buildvcs=false -ldflags -w -o $(BIN)/test/varve ./cmd/varve
 	@packages=$$($(GO) list $(PKG)); \
-	if grep -qE '/internal/kubernetes|/test/(cluster|linux)' <<<"$$packages"; then $(if $(MICROMAMBA),test/kube/programs,true); fi; \
+	if grep -qE '/internal/kubernetes|/test/(cluster|linux|see)' <<<"$$packages"; then $(if $(MICROMAMBA),test/kube/programs,true); fi; \
 	if grep -qE '/test/(cluster|releases)' <<<"$$packages"; then $(if $(GATE_ONLY),true,$(FAST) $(GO) run ./hack/releases); fi; \
 	if grep -qE '/test/cluster|/internal/archive' <<<"$$packages"; then $(MAKE) -s $(RCLONE)/rclone; fi; \
 	if grep -q /test/cluster <<<"$$packages"; then $(if $(GATE_ONLY),true,$(if $(MICROMAMBA),$(MAKE) -s $(dir $(TRAEFIK))gateway-api,true)); fi; \
@@ -180,9 +180,12 @@ test-programs: deps-go
 	if grep -q /test/cluster <<<"$$packages"; then $(if $(GATE_ONLY),true,$(if $(MICROMAMBA),$(MAKE) -s $(PROMETHEUS)/prometheus,true)); fi; \
 	if grep -q /test/sql <<<"$$packages"; then $(if $(MICROMAMBA),$(MAKE) -s $(DUCKDB)/duckdb $(if $(WITHOUT_TRINO),,$(TRINO)/trino-server),true); fi; \
 	if grep -q /test/docs <<<"$$packages"; then $(MAKE) -s $(GRPCURL)/grpcurl $(BIN)/natsjs/node_modules; fi; \
+	if grep -q /test/see <<<"$$packages"; then $(if $(GATE_ONLY),true,$(MAKE) -s $(BIN)/axe/node_modules); fi; \
 	if grep -q /test/http <<<"$$packages"; then $(FAST) $(GO) -C test/http/h2spec tool -n h2spec >/dev/null; fi
 
 $(BIN)/natsjs/node_modules: test/docs/testdata/natsjs/package.json test/docs/testdata/natsjs/package-lock.json
+$(BIN)/axe/node_modules: test/see/testdata/axe/package.json test/see/testdata/axe/package-lock.json
+$(BIN)/natsjs/node_modules $(BIN)/axe/node_modules:
 	@hack/deps.sh node
 	mkdir -p $(@D) && cp $^ $(@D) && cd $(@D) && npm ci --no-audit --no-fund --ignore-scripts --loglevel=error
 

@@ -23,6 +23,7 @@ type broken struct {
 	question    *varvev1.WhyRequest
 	why         *varvev1.WhyResponse
 	askedNS     int64
+	firstNS     int64                  // the first failure in the period
 	cause       *varvev1.AuditEvent    // nil: no change is known to be behind it
 	used        *varvev1.AuditEvidence // says whether the client has used the link
 	follows     bool                   // why lacks evidence; another link with the same cause has it
@@ -42,6 +43,10 @@ func newBroken(l *varvev1.LinkHistory, r *varvev1.FailureRun, req *varvev1.WhyRe
 		Refusal:    r.Refusal,
 		LastUnixNs: r.LastUnixNs,
 		Server:     workload.NameOf(r.Server),
+		Denied:     isDenied(why),
+	}
+	if i := slices.IndexFunc(why.Sides, func(s *varvev1.AuditSide) bool { return !s.Allowed }); i >= 0 && b.Denied {
+		b.DeniedBy = why.Sides[i].Direction
 	}
 	if why.From.GetEndpoint() == "" && why.From.GetNode() != "" {
 		b.From = "node:" + why.From.Node
@@ -82,7 +87,7 @@ func dialledEnd(l *varvev1.LinkHistory, x *varvev1.DialledService) (to, port str
 
 // count takes the runs of the link since it broke.
 func (b *broken) count(l *varvev1.LinkHistory, runs []*varvev1.FailureRun) {
-	b.Attempts = attemptsOf(runs)
+	b.Attempts, b.firstNS = attemptsOf(runs), runs[0].FromUnixNs
 	b.stalls = slices.ContainsFunc(runs, hasStalls)
 	for _, r := range runs {
 		for _, x := range r.Services {
@@ -99,6 +104,7 @@ func (b *broken) links() []*varvev1.BrokenLink {
 	for _, l := range b.others {
 		l.Open, l.LastUnixNs = b.Open, b.LastUnixNs
 		l.SinceUnixNs, l.UntilUnixNs = b.SinceUnixNs, b.UntilUnixNs
+		l.Denied, l.DeniedBy = b.Denied, b.DeniedBy
 		b.Attempts -= min(l.Attempts, b.Attempts)
 	}
 	return append([]*varvev1.BrokenLink{b.BrokenLink}, b.others...)
@@ -145,10 +151,23 @@ func (b *broken) workedBefore(l *varvev1.LinkHistory, first *varvev1.FailureRun)
 	return wasAllowed && slices.Contains([]bool{answered, passed, hasName}, true)
 }
 
-// lasts reports whether the failures are more than pods cause that come and go.
-func (b *broken) lasts(l *varvev1.LinkHistory, untilNS int64) bool {
+// isDeliberate reports whether somebody's change is behind the failures, and not a report about pods or names.
+func (b *broken) isDeliberate() bool {
 	topic, _, _ := strings.Cut(b.cause.GetStream(), "/")
 	isFact := slices.Contains([]string{"", "endpoint", "backends", "dns"}, topic)
+	return !isFact || (topic == "endpoint" && b.kind() == "policy")
+}
+
+// failingNS returns [varvev1.Outage.FailingUnixNs]. A denial by somebody's change is an outage from its first attempt on.
+func (b *broken) failingNS() int64 {
+	if b.Denied && b.isDeliberate() && b.Attempts > 0 {
+		return min(max(b.firstNS, b.SinceUnixNs), b.askedNS)
+	}
+	return b.askedNS
+}
+
+// lasts reports whether the failures are more than pods cause that come and go.
+func (b *broken) lasts(l *varvev1.LinkHistory, untilNS int64) bool {
 	length := b.LastUnixNs - b.SinceUnixNs
 	switch {
 	case b.kind() == "address": // a monitor needs some time to learn that a pod is gone
@@ -159,7 +178,7 @@ func (b *broken) lasts(l *varvev1.LinkHistory, untilNS int64) bool {
 		return b.Attempts > minAttempts && length >= least
 	case b.Attempts == 0: // its node has waited long enough
 		return true
-	case !isFact, topic == "endpoint" && b.kind() == "policy":
+	case b.isDeliberate():
 		return true
 	case b.Open && l.LastAnsweredUnixNs < b.LastUnixNs:
 		length = untilNS - b.SinceUnixNs

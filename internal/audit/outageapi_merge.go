@@ -70,7 +70,7 @@ func (x *examiner) overlaps(o *varvev1.Outage, b *broken) bool {
 
 // newOutage returns an outage with the answer for its first link.
 func (x *examiner) newOutage(b *broken) *varvev1.Outage {
-	o := &varvev1.Outage{Kind: b.kind(), Open: b.Open, SinceUnixNs: b.SinceUnixNs, Why: b.why, Cause: b.cause}
+	o := &varvev1.Outage{Kind: b.kind(), Open: b.Open, SinceUnixNs: b.SinceUnixNs, Why: b.why, Cause: b.cause, FailingUnixNs: b.failingNS()}
 	atNS := int64(0)
 	if !b.Open || !x.present {
 		atNS = b.askedNS

@@ -255,7 +255,7 @@ func (s *Service) SetLabels(
 		return nil, err
 	}
 	local := func(author string) error { return s.Endpoints.SetLabels(ctx, author, ref, req.Msg.Set, req.Msg.Remove) }
-	ep, err := change(ctx, s, ref, req, local, client.SetLabels)
+	ep, err := change(ctx, s, ref, req, s.ifSeen(ref, req.Msg.SeenRevision, local), client.SetLabels)
 	if err != nil {
 		return nil, err
 	}
@@ -282,7 +282,7 @@ func (s *Service) Configure(
 		ep, err = s.endpoint(ref)
 	} else {
 		local := func(author string) error { return s.Endpoints.Configure(ctx, author, ref, o) }
-		ep, err = change(ctx, s, ref, req, local, client.Configure)
+		ep, err = change(ctx, s, ref, req, s.ifSeen(ref, req.Msg.SeenRevision, local), client.Configure)
 	}
 	if err != nil {
 		return nil, err

@@ -70,6 +70,16 @@ func change[Q, A any](
 	return changed, s.Writer.Enforced(ctx, log.Revision(changed.GetRevision()))
 }
 
+// ifSeen makes a change fail if the endpoint has changed after a revision. With 0 it never fails.
+func (s *Service) ifSeen(ref fsm.EndpointRef, seen uint64, local func(author string) error) func(author string) error {
+	return func(author string) error {
+		if ep, ok := s.Log.View().Endpoint(ref); ok && seen != 0 && uint64(ep.Revision) > seen {
+			return apierr.ChangedSince("endpoint/"+ref.String(), seen)
+		}
+		return local(author)
+	}
+}
+
 // author returns the name for the event. For a forwarded change, that is the user and the node that the user has called.
 func (s *Service) author(ctx context.Context, h http.Header) (string, error) {
 	actor := access.ActorFrom(ctx)

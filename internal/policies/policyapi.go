@@ -66,6 +66,10 @@ func (s *PolicyService) Apply(
 	}
 	view := try.View
 	resp := &varvev1.ApplyPolicyResponse{Warnings: files.warnings(view, s.NoProxies)}
+	resp.Conflicts, err = s.conflicts(ctx, req.Msg, view, policies)
+	if err != nil {
+		return nil, err
+	}
 	var events []*eventpb.Event
 	var setting []*policy.Policy
 	var changed []*varvev1.AppliedPolicy
@@ -80,7 +84,7 @@ func (s *PolicyService) Apply(
 			}
 		}
 		e, err := s.Writer.Event(ctx, &eventpb.Event{
-			ExpectedRevision: req.Msg.ExpectedRevision,
+			ExpectedRevision: expectedRevision(req.Msg, a),
 			Payload:          &eventpb.Event_PolicySet{PolicySet: p.Set},
 		})
 		if err != nil {
@@ -100,6 +104,7 @@ func (s *PolicyService) Apply(
 		resp.StaysOpen, resp.Warnings = s.StaysOpen, append(resp.Warnings, advice.BGP(view, req.Msg.Source)...)
 	}
 	if req.Msg.DryRun {
+		resp.ComparedRevision = uint64(view.Revision())
 		return connect.NewResponse(resp), nil
 	}
 	revision := view.Revision()

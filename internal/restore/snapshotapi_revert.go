@@ -43,6 +43,17 @@ func (s *SnapshotService) Revert(
 	if err != nil {
 		return nil, RevertError(ctx, err)
 	}
+	var streams []string
+	for _, c := range revert.Plan.Changes {
+		streams = append(streams, c.Object().Stream)
+	}
+	later, err := ChangesSince(ctx, s.States, req.Msg.SeenRevision, have, streams)
+	if err != nil {
+		return nil, err
+	}
+	if len(later) > 0 {
+		return nil, apierr.ChangedSince(later[0].Object().Stream, req.Msg.SeenRevision)
+	}
 	if revert.OfRestore {
 		if err := access.MayRestore(ctx, req.Msg.DryRun); err != nil {
 			return nil, err

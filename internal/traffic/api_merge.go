@@ -89,6 +89,9 @@ func (s *trafficMap) add(way flows.Edge, l *EdgeStats) {
 	}
 	failed := l.Failed()
 	line.Failed, line.FailedUnixNs = failed.Count, failed.LastNS
+	if l.failures != nil {
+		line.AnsweredUnixNs = l.failures.answered.LastNS
+	}
 	l.fill(line, way.Protocol)
 	s.out.CountsLongerTime = s.out.CountsLongerTime || l.LongerTime
 	s.addLine(line)
@@ -107,6 +110,7 @@ func (s *trafficMap) addLine(l *varvev1.TrafficLine) {
 	have.Audited += l.Audited
 	have.Failed += l.Failed
 	have.FailedUnixNs = max(have.FailedUnixNs, l.FailedUnixNs)
+	have.AnsweredUnixNs = max(have.AnsweredUnixNs, l.AnsweredUnixNs)
 	mergeTransfers(have, l)
 	// Prefer the node on which the connection had worked before. If it had worked on both or on neither, prefer the
 	// node with the earlier first drop.

@@ -12,8 +12,7 @@ const dnsPort = 53
 
 // failures follows what servers have done with the allowed connections of an edge.
 type failures struct {
-	failed   flows.Tally
-	answered bool
+	failed, answered flows.Tally
 	// failing has the time of the last failure for each server that has not answered since.
 	failing map[netip.Addr]int64
 }
@@ -21,9 +20,9 @@ type failures struct {
 // add takes the next flow. It leaves out pods that are gone.
 func (x *failures) add(f *flows.Flow, view fsm.View) {
 	r := &f.Replies
-	x.answered = x.answered || r.Answered.Count > 0
+	x.answered.Add(r.Answered)
 	failed := r.Failed()
-	if f.Protocol == policy.ProtoUDP && f.Port != dnsPort && !x.answered { // a datagram may need no reply
+	if f.Protocol == policy.ProtoUDP && f.Port != dnsPort && x.answered.Count == 0 { // a datagram may need no reply
 		failed = r.Refused
 	}
 	x.failed.Add(failed)

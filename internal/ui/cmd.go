@@ -54,7 +54,7 @@ its URL.`,
 		},
 	}
 	cmd.Flags().StringVar(&listen, "listen", defaultUI, "address of this machine to serve the web UI on")
-	cmd.Flags().BoolVar(&changes, "allow-changes", false, "let the web UI apply policies, with your permissions")
+	cmd.Flags().BoolVar(&changes, "allow-changes", false, "let the web UI apply policies and undo changes, with your permissions")
 	cmd.AddCommand(uiLinkCommand(conn, out), demoCommand(conn, out))
 	namespaced.WithFlag(conn, out, cmd, "")
 	cmd.Flags().Lookup("namespace").Usage = "open the web UI with this namespace chosen"
@@ -123,7 +123,7 @@ func uiLinkCommand(conn *connection.Connection, out *output.Printer) *cobra.Comm
 Print a login URL for the web UI of a node whose agent runs with --ui-serve-addr. Whoever opens
 it within five minutes has your permissions there for twelve hours, as long as your
 certificate is valid: treat it as a password. The web UI changes nothing, unless you allow
-it to apply policies.`,
+it to apply policies and undo changes.`,
 		Example: "  varve --server 192.0.2.1 ui link\n  varve ui link --allow-changes",
 		Args:    cmdline.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -138,6 +138,6 @@ it to apply policies.`,
 			return out.Print(resp.Msg, func() { fmt.Fprintln(out.Stdout, resp.Msg.Url) })
 		},
 	}
-	cmd.Flags().BoolVar(&req.AllowChanges, "allow-changes", false, "let the web UI apply policies, with your permissions")
+	cmd.Flags().BoolVar(&req.AllowChanges, "allow-changes", false, "let the web UI apply policies and undo changes, with your permissions")
 	return cmd
 }

@@ -29,9 +29,9 @@ var (
 	readMethods = []string{
 		"AgentService/Status", "TrafficService/Timeline", "TrafficService/Map", "TrafficService/Explain", "AuditService/Replay",
 		"AuditService/Why", "FlowService/Observe", "WorkloadService/Get", "OutageService/List",
-		"ReachService/List", "ReachService/CheckAssertions", "AdoptionService/Progress",
+		"ReachService/List", "ReachService/CheckAssertions", "AdoptionService/Progress", "UndoService/Plan",
 	}
-	writeMethods = []string{"PolicyService/Apply"}
+	writeMethods = []string{"PolicyService/Apply", "SnapshotService/Revert", "EndpointService/SetLabels", "EndpointService/Configure"}
 )
 
 const (
@@ -58,7 +58,7 @@ type Server struct {
 type Rights struct {
 	// API answers the page's calls, in Connect's JSON, at "/varve.v1.SERVICE/METHOD".
 	API http.Handler
-	// Changes allows the page to apply policies.
+	// Changes allows the page to apply policies, and to undo changes.
 	Changes bool
 	// Owner names who has made the link. If there are too many links or sessions, the owner with the most loses one.
 	Owner string
@@ -118,7 +118,7 @@ func (s *Server) Handler() http.Handler {
 func readOnly(w http.ResponseWriter, _ *http.Request) {
 	w.Header().Set("Content-Type", "application/json")
 	w.WriteHeader(http.StatusForbidden)
-	_, _ = w.Write([]byte(`{"code":"permission_denied","message":"this page only reads; varve ui --allow-changes prints a link to one that may apply policies"}`))
+	_, _ = w.Write([]byte(`{"code":"permission_denied","message":"this page only reads; varve ui --allow-changes prints a link to one that may make changes"}`))
 }
 
 // guard sets headers that keep other web pages from using this one. Without HTTPS it also refuses other host

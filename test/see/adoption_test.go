@@ -45,7 +45,7 @@ func TestAdoptionTable(t *testing.T) {
 
 	const shop, vault = "#adoption tbody tr:first-child", "#adoption tbody tr:last-child"
 	b.activates("#adopt")
-	b.sees("Answered at")
+	b.showsIn("#adoption", "Updated")
 	b.showsIn(shop, "shop", "open", "new connections still appear", "Until ", "Wait, and ask again")
 	b.showsIn(shop+" td", "2")
 	b.showsIn(vault, "vault", "open", "no connection is recorded")
@@ -71,12 +71,13 @@ func TestAdoptionTable(t *testing.T) {
 	// An error stands in place of the answer. Errors and doubts stay text.
 	b.run(`window.stub = () => new Promise((answer) => (window.answer = answer))`)
 	b.activates("#adoption .top .btn")
-	b.sees("Reading all flow records")
+	b.showsIn("#adoption", "Loading")
 	b.waits(`!!window.answer`, "to ask")
 	b.run(`answer(Response.json({code: "unavailable", message: "<i>no leader</i>"}, {status: 503}))`)
-	b.showsIn("#adoption", "Failed at", "<i>no leader</i>")
+	b.showsIn("#adoption", "Failed", "<i>no leader</i>")
 	b.lacks("Why it waits")
 	b.run(`window.stub = async () => Response.json({doubts: [{text: "<i>n2</i> does not answer"}]})`)
+	b.run(`answer(stub())`) // a retry may be waiting
 	b.activates("#adoption .top .btn")
 	b.showsIn("#adoption", "<i>n2</i> does not answer", "No namespace has a pod")
 	b.activates("#adoption .close")

@@ -95,7 +95,7 @@ func (b *browser) clicksEverything() {
 		loaded   string
 	}{
 		{".line", 3, `document.querySelector("#evidence") && document.querySelector("#panel .command")`},
-		{".spot", 3, `!document.querySelector("#workload[aria-busy=true]")`},
+		{".spot", 3, `true`},
 	} {
 		tips, _ := b.run(fmt.Sprintf(`[...document.querySelectorAll(%q)].map((e) => e.dataset.tip)`, part.selector)).([]any)
 		if len(tips) != part.count {
@@ -104,7 +104,7 @@ func (b *browser) clicksEverything() {
 		for i, tip := range tips {
 			b.clicks(fmt.Sprintf(`%s[data-tip=%q]`, part.selector, tip), "")
 			b.waits(
-				fmt.Sprintf(`document.querySelector("#panel h1").textContent === %q && !!(%s) && !document.querySelector("table[aria-busy=true]")`,
+				fmt.Sprintf(`document.querySelector("#panel h1").textContent === %q && !!(%s) && !document.querySelector("[data-status=loading]")`,
 					tip, part.loaded), fmt.Sprint("to show ", tip))
 			b.run(`document.querySelectorAll("summary").forEach((e) => e.click())`)
 			b.waits(`[...document.querySelectorAll("details")].every((e) => e.querySelector(".code"))`, "to show each policy")

@@ -57,7 +57,7 @@ func (s shape) writeBusyLog(w *logWriter, broken time.Time) {
 			ClusterIps:      [][]byte{{10, 96, 0, last}},
 			LoadBalancerIps: [][]byte{{203, 0, 113, last}},
 			SourceRanges:    ranges,
-			Ports:           []*eventpb.ServicePort{{Protocol: uint32(policy.ProtoTCP), Port: 80}},
+			Ports:           []*eventpb.ServicePort{{Protocol: uint32(policy.ProtoTCP), Port: 80, TargetPort: 8080}},
 			Selector:        map[string]string{"app": app},
 			SelectEndpoints: true,
 		}}})
@@ -110,6 +110,9 @@ func (s shape) busyFlows(seen []flows.Flow, at time.Time, after time.Duration) [
 		kept.Dst, kept.DstName, kept.DstIdentity, kept.Port = shopVIP, "", abi.IdentityWorld, 80
 		kept.Verdict, kept.Reason = flows.Dropped, abi.OutsideRange
 		seen = append(seen, kept)
+	} else {
+		inward.Dialled = flows.Dialled{Service: "team-00/shop", Port: 80}
+		inward.Replies.Answered = flows.Tally{Count: inward.Count, LastNS: inward.LastNS}
 	}
 	seen = append(seen, inward, outward(2, namelessServer))
 	if after > deletion {

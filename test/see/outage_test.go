@@ -44,7 +44,7 @@ func TestBusyCluster(t *testing.T) {
 	b.sees("when erin changed service team-00/shop")
 	b.waits(`!document.body.innerText.includes("asking the log")`, "to have all answers")
 	b.waits(`/The same for \d{3} more/.test(document.querySelector(".card").innerText)`, "to have the list of outages")
-	b.holds(`asked.size <= 32 + 16 + 4`, "asks few questions about many broken lines")
+	b.holds(`asked.size <= 32 + 4`, "asks few questions about many broken lines")
 	b.holds(`!/bob (added|changed)/.test(document.body.innerText)`, "does not blame the author of harmless policies")
 	b.holds(`[...document.querySelectorAll(".mark.hot title")].map((e) => `+
 		`e.textContent.split(" ")[1]).join() === "anna,frank,dave,carol,erin"`, "marks the causes")
@@ -62,7 +62,8 @@ func TestBusyCluster(t *testing.T) {
 	b.showsWhatIf()
 
 	b.run(`window.fails = true; location.hash = "at=" + new Date(Date.now() - 15 * 60000).toISOString()`)
-	b.sees("The cause is not known. The log is busy.")
+	b.showsIn("#panel", "It is not known what is broken", "Failed: The log is busy.")
+	b.holds(`!document.querySelector("button.card")`, "has no card of another moment")
 	for _, e := range b.errors {
 		t.Errorf("an error in the page: %s", e)
 	}

@@ -24,6 +24,7 @@ import (
 //
 //	ok, drop     a flow from web-0 to db-0; ok:1 and drop:1 are from web-1
 //	refuse       as ok, and db-0 refuses the connections
+//	idle         web-0 does not try
 //	+anna        anna applies a policy that isolates db
 //	~anna        anna applies one that allows only web-0
 //	-anna        bob deletes anna's policy
@@ -69,6 +70,7 @@ func story(t *testing.T, steps string) (dir string, times []time.Time) {
 			w.change(at, "bob", &eventpb.Event{
 				Payload: &eventpb.Event_PolicyDeleted{PolicyDeleted: &eventpb.PolicyDeleted{Ref: policies[0].Set.Ref}},
 			})
+		case step == "idle":
 		case step == "new":
 			w.fact(at, &eventpb.Event{Payload: &eventpb.Event_EndpointCreated{EndpointCreated: &eventpb.EndpointCreated{
 				Ref:         &eventpb.EndpointRef{Namespace: "team-00", Name: "web-1"},

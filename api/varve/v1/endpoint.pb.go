@@ -1049,6 +1049,7 @@ type SetEndpointLabelsRequest struct {
 	Name          string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
 	Set           map[string]string      `protobuf:"bytes,3,rep,name=set,proto3" json:"set,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	Remove        []string               `protobuf:"bytes,4,rep,name=remove,proto3" json:"remove,omitempty"`
+	SeenRevision  uint64                 `protobuf:"varint,5,opt,name=seen_revision,json=seenRevision,proto3" json:"seen_revision,omitempty"` // if not 0, the call fails with ABORTED if the endpoint has changed after this revision
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1111,6 +1112,13 @@ func (x *SetEndpointLabelsRequest) GetRemove() []string {
 	return nil
 }
 
+func (x *SetEndpointLabelsRequest) GetSeenRevision() uint64 {
+	if x != nil {
+		return x.SeenRevision
+	}
+	return 0
+}
+
 type SetEndpointLabelsResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Endpoint      *Endpoint              `protobuf:"bytes,1,opt,name=endpoint,proto3" json:"endpoint,omitempty"`
@@ -1161,6 +1169,7 @@ type ConfigureEndpointRequest struct {
 	Name            string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
 	PolicyAuditMode *bool                  `protobuf:"varint,3,opt,name=policy_audit_mode,json=policyAuditMode,proto3,oneof" json:"policy_audit_mode,omitempty"` // absent: as it is
 	SockOps         *SockOps               `protobuf:"varint,4,opt,name=sock_ops,json=sockOps,proto3,enum=varve.v1.SockOps,oneof" json:"sock_ops,omitempty"`     // absent: as it is
+	SeenRevision    uint64                 `protobuf:"varint,5,opt,name=seen_revision,json=seenRevision,proto3" json:"seen_revision,omitempty"`                  // as in SetEndpointLabelsRequest
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -1221,6 +1230,13 @@ func (x *ConfigureEndpointRequest) GetSockOps() SockOps {
 		return *x.SockOps
 	}
 	return SockOps_SOCK_OPS_UNSPECIFIED
+}
+
+func (x *ConfigureEndpointRequest) GetSeenRevision() uint64 {
+	if x != nil {
+		return x.SeenRevision
+	}
+	return 0
 }
 
 type ConfigureEndpointResponse struct {
@@ -2476,22 +2492,24 @@ const file_api_varve_v1_endpoint_proto_rawDesc = "" +
 	"\bendpoint\x18\x01 \x01(\v2\x12.varve.v1.EndpointR\bendpoint\x12'\n" +
 	"\x0fidentity_labels\x18\x02 \x03(\tR\x0eidentityLabels\x12\x1a\n" +
 	"\brevision\x18\x03 \x01(\x04R\brevision\x12 \n" +
-	"\x02at\x18\x04 \x01(\v2\x10.varve.v1.MomentR\x02at\"\xdb\x01\n" +
+	"\x02at\x18\x04 \x01(\v2\x10.varve.v1.MomentR\x02at\"\x80\x02\n" +
 	"\x18SetEndpointLabelsRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12=\n" +
 	"\x03set\x18\x03 \x03(\v2+.varve.v1.SetEndpointLabelsRequest.SetEntryR\x03set\x12\x16\n" +
-	"\x06remove\x18\x04 \x03(\tR\x06remove\x1a6\n" +
+	"\x06remove\x18\x04 \x03(\tR\x06remove\x12#\n" +
+	"\rseen_revision\x18\x05 \x01(\x04R\fseenRevision\x1a6\n" +
 	"\bSetEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"K\n" +
 	"\x19SetEndpointLabelsResponse\x12.\n" +
-	"\bendpoint\x18\x01 \x01(\v2\x12.varve.v1.EndpointR\bendpoint\"\xd3\x01\n" +
+	"\bendpoint\x18\x01 \x01(\v2\x12.varve.v1.EndpointR\bendpoint\"\xf8\x01\n" +
 	"\x18ConfigureEndpointRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12/\n" +
 	"\x11policy_audit_mode\x18\x03 \x01(\bH\x00R\x0fpolicyAuditMode\x88\x01\x01\x121\n" +
-	"\bsock_ops\x18\x04 \x01(\x0e2\x11.varve.v1.SockOpsH\x01R\asockOps\x88\x01\x01B\x14\n" +
+	"\bsock_ops\x18\x04 \x01(\x0e2\x11.varve.v1.SockOpsH\x01R\asockOps\x88\x01\x01\x12#\n" +
+	"\rseen_revision\x18\x05 \x01(\x04R\fseenRevisionB\x14\n" +
 	"\x12_policy_audit_modeB\v\n" +
 	"\t_sock_ops\"K\n" +
 	"\x19ConfigureEndpointResponse\x12.\n" +

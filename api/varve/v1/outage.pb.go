@@ -180,10 +180,11 @@ type Outage struct {
 	Attempts      uint64               `protobuf:"varint,5,opt,name=attempts,proto3" json:"attempts,omitempty"`                         // failed connections or requests in the period; or dropped packets, if these are more
 	Links         []*BrokenLink        `protobuf:"bytes,6,rep,name=links,proto3" json:"links,omitempty"`
 	Findings      []*findingpb.Finding `protobuf:"bytes,7,rep,name=findings,proto3" json:"findings,omitempty"`
-	Command       string               `protobuf:"bytes,8,opt,name=command,proto3" json:"command,omitempty"`                                // asks `varve audit why` about the first link
-	Why           *WhyResponse         `protobuf:"bytes,9,opt,name=why,proto3" json:"why,omitempty"`                                        // its answer, without side effects of remedies
-	Cause         *AuditEvent          `protobuf:"bytes,10,opt,name=cause,proto3" json:"cause,omitempty"`                                   // the first change behind it; unset if none is known
-	UntilUnixNs   int64                `protobuf:"varint,11,opt,name=until_unix_ns,json=untilUnixNs,proto3" json:"until_unix_ns,omitempty"` // when a connection worked again, or the cause was undone; 0 while it is open
+	Command       string               `protobuf:"bytes,8,opt,name=command,proto3" json:"command,omitempty"`                                      // asks `varve audit why` about the first link
+	Why           *WhyResponse         `protobuf:"bytes,9,opt,name=why,proto3" json:"why,omitempty"`                                              // its answer, without side effects of remedies
+	Cause         *AuditEvent          `protobuf:"bytes,10,opt,name=cause,proto3" json:"cause,omitempty"`                                         // the first change behind it; unset if none is known
+	UntilUnixNs   int64                `protobuf:"varint,11,opt,name=until_unix_ns,json=untilUnixNs,proto3" json:"until_unix_ns,omitempty"`       // when a connection worked again, or the cause was undone; 0 while it is open
+	FailingUnixNs int64                `protobuf:"varint,12,opt,name=failing_unix_ns,json=failingUnixNs,proto3" json:"failing_unix_ns,omitempty"` // a period that ends at this time has the outage as an open one
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -295,6 +296,13 @@ func (x *Outage) GetUntilUnixNs() int64 {
 	return 0
 }
 
+func (x *Outage) GetFailingUnixNs() int64 {
+	if x != nil {
+		return x.FailingUnixNs
+	}
+	return 0
+}
+
 // BrokenLink is a client's workload with what it dials. from, to and port are as in a WhyRequest.
 type BrokenLink struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
@@ -313,6 +321,8 @@ type BrokenLink struct {
 	// Set if other attempts have succeeded meanwhile: count of total have failed. client or nodes say where all of those came
 	// from, and the servers in because where they all went.
 	Partial       *findingpb.Finding `protobuf:"bytes,12,opt,name=partial,proto3" json:"partial,omitempty"`
+	Denied        bool               `protobuf:"varint,13,opt,name=denied,proto3" json:"denied,omitempty"`                    // the log says that it cannot work; else it is allowed, and fails all the same
+	DeniedBy      string             `protobuf:"bytes,14,opt,name=denied_by,json=deniedBy,proto3" json:"denied_by,omitempty"` // whose policy denies it: "egress" of from, or "ingress" of to; empty: none
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -429,6 +439,20 @@ func (x *BrokenLink) GetPartial() *findingpb.Finding {
 		return x.Partial
 	}
 	return nil
+}
+
+func (x *BrokenLink) GetDenied() bool {
+	if x != nil {
+		return x.Denied
+	}
+	return false
+}
+
+func (x *BrokenLink) GetDeniedBy() string {
+	if x != nil {
+		return x.DeniedBy
+	}
+	return ""
 }
 
 type StalledLink struct {
@@ -926,7 +950,7 @@ const file_api_varve_v1_outage_proto_rawDesc = "" +
 	"\fnever_worked\x18\x02 \x01(\x04R\vneverWorked\x12.\n" +
 	"\bcoverage\x18\x03 \x01(\v2\x12.varve.v1.CoverageR\bcoverage\x121\n" +
 	"\x06doubts\x18\x04 \x03(\v2\x19.varve.finding.v1.FindingR\x06doubts\x125\n" +
-	"\bfindings\x18\x05 \x03(\v2\x19.varve.finding.v1.FindingR\bfindings\"\x88\x03\n" +
+	"\bfindings\x18\x05 \x03(\v2\x19.varve.finding.v1.FindingR\bfindings\"\xb0\x03\n" +
 	"\x06Outage\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x12\n" +
 	"\x04open\x18\x02 \x01(\bR\x04open\x12\"\n" +
@@ -940,7 +964,8 @@ const file_api_varve_v1_outage_proto_rawDesc = "" +
 	"\x03why\x18\t \x01(\v2\x15.varve.v1.WhyResponseR\x03why\x12*\n" +
 	"\x05cause\x18\n" +
 	" \x01(\v2\x14.varve.v1.AuditEventR\x05cause\x12\"\n" +
-	"\runtil_unix_ns\x18\v \x01(\x03R\vuntilUnixNs\"\x90\x03\n" +
+	"\runtil_unix_ns\x18\v \x01(\x03R\vuntilUnixNs\x12&\n" +
+	"\x0ffailing_unix_ns\x18\f \x01(\x03R\rfailingUnixNs\"\xc5\x03\n" +
 	"\n" +
 	"BrokenLink\x12\x12\n" +
 	"\x04from\x18\x01 \x01(\tR\x04from\x12\x0e\n" +
@@ -956,7 +981,9 @@ const file_api_varve_v1_outage_proto_rawDesc = "" +
 	"\astalled\x18\n" +
 	" \x03(\v2\x15.varve.v1.StalledLinkR\astalled\x12\"\n" +
 	"\runtil_unix_ns\x18\v \x01(\x03R\vuntilUnixNs\x123\n" +
-	"\apartial\x18\f \x01(\v2\x19.varve.finding.v1.FindingR\apartial\"1\n" +
+	"\apartial\x18\f \x01(\v2\x19.varve.finding.v1.FindingR\apartial\x12\x16\n" +
+	"\x06denied\x18\r \x01(\bR\x06denied\x12\x1b\n" +
+	"\tdenied_by\x18\x0e \x01(\tR\bdeniedBy\"1\n" +
 	"\vStalledLink\x12\x0e\n" +
 	"\x02to\x18\x01 \x01(\tR\x02to\x12\x12\n" +
 	"\x04port\x18\x02 \x01(\tR\x04port\"\xd4\x01\n" +

@@ -74,7 +74,7 @@ func (x AppliedPolicy_Action) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use AppliedPolicy_Action.Descriptor instead.
 func (AppliedPolicy_Action) EnumDescriptor() ([]byte, []int) {
-	return file_api_varve_v1_policy_proto_rawDescGZIP(), []int{2, 0}
+	return file_api_varve_v1_policy_proto_rawDescGZIP(), []int{3, 0}
 }
 
 type ApplyPolicyRequest struct {
@@ -99,7 +99,10 @@ type ApplyPolicyRequest struct {
 	// cbdaf750 ignores this field and the next, and its response has no guard.
 	WatchNs int64 `protobuf:"varint,8,opt,name=watch_ns,json=watchNs,proto3" json:"watch_ns,omitempty"`
 	// Further manifests of the same change. Only with watch_ns.
-	More          []*PolicyManifest `protobuf:"bytes,9,rep,name=more,proto3" json:"more,omitempty"`
+	More []*PolicyManifest `protobuf:"bytes,9,rep,name=more,proto3" json:"more,omitempty"`
+	// If not 0, the call fails with ABORTED if one of the policies differs from what it was at this revision of the log.
+	// A dry run returns the conflicts instead.
+	SeenRevision  uint64 `protobuf:"varint,10,opt,name=seen_revision,json=seenRevision,proto3" json:"seen_revision,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -197,6 +200,91 @@ func (x *ApplyPolicyRequest) GetMore() []*PolicyManifest {
 	return nil
 }
 
+func (x *ApplyPolicyRequest) GetSeenRevision() uint64 {
+	if x != nil {
+		return x.SeenRevision
+	}
+	return 0
+}
+
+// PolicyConflict is a change of a policy since the revision that the caller has seen.
+type PolicyConflict struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"` // "cnp/shop/db"
+	Diff  string                 `protobuf:"bytes,2,opt,name=diff,proto3" json:"diff,omitempty"` // unified
+	// The last change. These are not set if the policy was deleted.
+	Revision      uint64 `protobuf:"varint,3,opt,name=revision,proto3" json:"revision,omitempty"`
+	Actor         string `protobuf:"bytes,4,opt,name=actor,proto3" json:"actor,omitempty"`
+	TimeUnixNs    int64  `protobuf:"varint,5,opt,name=time_unix_ns,json=timeUnixNs,proto3" json:"time_unix_ns,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PolicyConflict) Reset() {
+	*x = PolicyConflict{}
+	mi := &file_api_varve_v1_policy_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PolicyConflict) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PolicyConflict) ProtoMessage() {}
+
+func (x *PolicyConflict) ProtoReflect() protoreflect.Message {
+	mi := &file_api_varve_v1_policy_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PolicyConflict.ProtoReflect.Descriptor instead.
+func (*PolicyConflict) Descriptor() ([]byte, []int) {
+	return file_api_varve_v1_policy_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *PolicyConflict) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *PolicyConflict) GetDiff() string {
+	if x != nil {
+		return x.Diff
+	}
+	return ""
+}
+
+func (x *PolicyConflict) GetRevision() uint64 {
+	if x != nil {
+		return x.Revision
+	}
+	return 0
+}
+
+func (x *PolicyConflict) GetActor() string {
+	if x != nil {
+		return x.Actor
+	}
+	return ""
+}
+
+func (x *PolicyConflict) GetTimeUnixNs() int64 {
+	if x != nil {
+		return x.TimeUnixNs
+	}
+	return 0
+}
+
 // PolicyManifest has these fields of an ApplyPolicyRequest.
 type PolicyManifest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -208,7 +296,7 @@ type PolicyManifest struct {
 
 func (x *PolicyManifest) Reset() {
 	*x = PolicyManifest{}
-	mi := &file_api_varve_v1_policy_proto_msgTypes[1]
+	mi := &file_api_varve_v1_policy_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -220,7 +308,7 @@ func (x *PolicyManifest) String() string {
 func (*PolicyManifest) ProtoMessage() {}
 
 func (x *PolicyManifest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_policy_proto_msgTypes[1]
+	mi := &file_api_varve_v1_policy_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -233,7 +321,7 @@ func (x *PolicyManifest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PolicyManifest.ProtoReflect.Descriptor instead.
 func (*PolicyManifest) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_policy_proto_rawDescGZIP(), []int{1}
+	return file_api_varve_v1_policy_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *PolicyManifest) GetManifest() string {
@@ -261,7 +349,7 @@ type AppliedPolicy struct {
 
 func (x *AppliedPolicy) Reset() {
 	*x = AppliedPolicy{}
-	mi := &file_api_varve_v1_policy_proto_msgTypes[2]
+	mi := &file_api_varve_v1_policy_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -273,7 +361,7 @@ func (x *AppliedPolicy) String() string {
 func (*AppliedPolicy) ProtoMessage() {}
 
 func (x *AppliedPolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_policy_proto_msgTypes[2]
+	mi := &file_api_varve_v1_policy_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -286,7 +374,7 @@ func (x *AppliedPolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AppliedPolicy.ProtoReflect.Descriptor instead.
 func (*AppliedPolicy) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_policy_proto_rawDescGZIP(), []int{2}
+	return file_api_varve_v1_policy_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *AppliedPolicy) GetRef() *eventpb.PolicyRef {
@@ -319,15 +407,18 @@ type ApplyPolicyResponse struct {
 	// With wait or name_behind: the nodes where they may not be.
 	Behind []*NodeBehind `protobuf:"bytes,4,rep,name=behind,proto3" json:"behind,omitempty"`
 	// For policies that select nodes: connections that always stay open, since the cluster needs them.
-	StaysOpen     []string `protobuf:"bytes,5,rep,name=stays_open,json=staysOpen,proto3" json:"stays_open,omitempty"`
-	Guard         *Guard   `protobuf:"bytes,6,opt,name=guard,proto3" json:"guard,omitempty"` // with watch_ns, except for a dry run
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	StaysOpen []string `protobuf:"bytes,5,rep,name=stays_open,json=staysOpen,proto3" json:"stays_open,omitempty"`
+	Guard     *Guard   `protobuf:"bytes,6,opt,name=guard,proto3" json:"guard,omitempty"` // with watch_ns, except for a dry run
+	// For a dry run: the revision of the state that it has compared the manifest with, and the conflicts with seen_revision.
+	ComparedRevision uint64            `protobuf:"varint,7,opt,name=compared_revision,json=comparedRevision,proto3" json:"compared_revision,omitempty"`
+	Conflicts        []*PolicyConflict `protobuf:"bytes,8,rep,name=conflicts,proto3" json:"conflicts,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *ApplyPolicyResponse) Reset() {
 	*x = ApplyPolicyResponse{}
-	mi := &file_api_varve_v1_policy_proto_msgTypes[3]
+	mi := &file_api_varve_v1_policy_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -339,7 +430,7 @@ func (x *ApplyPolicyResponse) String() string {
 func (*ApplyPolicyResponse) ProtoMessage() {}
 
 func (x *ApplyPolicyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_policy_proto_msgTypes[3]
+	mi := &file_api_varve_v1_policy_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -352,7 +443,7 @@ func (x *ApplyPolicyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ApplyPolicyResponse.ProtoReflect.Descriptor instead.
 func (*ApplyPolicyResponse) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_policy_proto_rawDescGZIP(), []int{3}
+	return file_api_varve_v1_policy_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *ApplyPolicyResponse) GetPolicies() []*AppliedPolicy {
@@ -397,6 +488,20 @@ func (x *ApplyPolicyResponse) GetGuard() *Guard {
 	return nil
 }
 
+func (x *ApplyPolicyResponse) GetComparedRevision() uint64 {
+	if x != nil {
+		return x.ComparedRevision
+	}
+	return 0
+}
+
+func (x *ApplyPolicyResponse) GetConflicts() []*PolicyConflict {
+	if x != nil {
+		return x.Conflicts
+	}
+	return nil
+}
+
 // NodeBehind is a node where a change may not be in force yet.
 type NodeBehind struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -408,7 +513,7 @@ type NodeBehind struct {
 
 func (x *NodeBehind) Reset() {
 	*x = NodeBehind{}
-	mi := &file_api_varve_v1_policy_proto_msgTypes[4]
+	mi := &file_api_varve_v1_policy_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -420,7 +525,7 @@ func (x *NodeBehind) String() string {
 func (*NodeBehind) ProtoMessage() {}
 
 func (x *NodeBehind) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_policy_proto_msgTypes[4]
+	mi := &file_api_varve_v1_policy_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -433,7 +538,7 @@ func (x *NodeBehind) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeBehind.ProtoReflect.Descriptor instead.
 func (*NodeBehind) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_policy_proto_rawDescGZIP(), []int{4}
+	return file_api_varve_v1_policy_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *NodeBehind) GetNode() string {
@@ -464,7 +569,7 @@ type PolicyWarning struct {
 
 func (x *PolicyWarning) Reset() {
 	*x = PolicyWarning{}
-	mi := &file_api_varve_v1_policy_proto_msgTypes[5]
+	mi := &file_api_varve_v1_policy_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -476,7 +581,7 @@ func (x *PolicyWarning) String() string {
 func (*PolicyWarning) ProtoMessage() {}
 
 func (x *PolicyWarning) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_policy_proto_msgTypes[5]
+	mi := &file_api_varve_v1_policy_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -489,7 +594,7 @@ func (x *PolicyWarning) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PolicyWarning.ProtoReflect.Descriptor instead.
 func (*PolicyWarning) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_policy_proto_rawDescGZIP(), []int{5}
+	return file_api_varve_v1_policy_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *PolicyWarning) GetSource() string {
@@ -551,7 +656,7 @@ type PolicyError struct {
 
 func (x *PolicyError) Reset() {
 	*x = PolicyError{}
-	mi := &file_api_varve_v1_policy_proto_msgTypes[6]
+	mi := &file_api_varve_v1_policy_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -563,7 +668,7 @@ func (x *PolicyError) String() string {
 func (*PolicyError) ProtoMessage() {}
 
 func (x *PolicyError) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_policy_proto_msgTypes[6]
+	mi := &file_api_varve_v1_policy_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -576,7 +681,7 @@ func (x *PolicyError) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PolicyError.ProtoReflect.Descriptor instead.
 func (*PolicyError) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_policy_proto_rawDescGZIP(), []int{6}
+	return file_api_varve_v1_policy_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *PolicyError) GetSource() string {
@@ -638,7 +743,7 @@ type ValidatePolicyRequest struct {
 
 func (x *ValidatePolicyRequest) Reset() {
 	*x = ValidatePolicyRequest{}
-	mi := &file_api_varve_v1_policy_proto_msgTypes[7]
+	mi := &file_api_varve_v1_policy_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -650,7 +755,7 @@ func (x *ValidatePolicyRequest) String() string {
 func (*ValidatePolicyRequest) ProtoMessage() {}
 
 func (x *ValidatePolicyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_policy_proto_msgTypes[7]
+	mi := &file_api_varve_v1_policy_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -663,7 +768,7 @@ func (x *ValidatePolicyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ValidatePolicyRequest.ProtoReflect.Descriptor instead.
 func (*ValidatePolicyRequest) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_policy_proto_rawDescGZIP(), []int{7}
+	return file_api_varve_v1_policy_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *ValidatePolicyRequest) GetManifest() string {
@@ -694,7 +799,7 @@ type ValidatePolicyResponse struct {
 
 func (x *ValidatePolicyResponse) Reset() {
 	*x = ValidatePolicyResponse{}
-	mi := &file_api_varve_v1_policy_proto_msgTypes[8]
+	mi := &file_api_varve_v1_policy_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -706,7 +811,7 @@ func (x *ValidatePolicyResponse) String() string {
 func (*ValidatePolicyResponse) ProtoMessage() {}
 
 func (x *ValidatePolicyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_policy_proto_msgTypes[8]
+	mi := &file_api_varve_v1_policy_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -719,7 +824,7 @@ func (x *ValidatePolicyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ValidatePolicyResponse.ProtoReflect.Descriptor instead.
 func (*ValidatePolicyResponse) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_policy_proto_rawDescGZIP(), []int{8}
+	return file_api_varve_v1_policy_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *ValidatePolicyResponse) GetValid() []*eventpb.PolicyRef {
@@ -768,7 +873,7 @@ type Policy struct {
 
 func (x *Policy) Reset() {
 	*x = Policy{}
-	mi := &file_api_varve_v1_policy_proto_msgTypes[9]
+	mi := &file_api_varve_v1_policy_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -780,7 +885,7 @@ func (x *Policy) String() string {
 func (*Policy) ProtoMessage() {}
 
 func (x *Policy) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_policy_proto_msgTypes[9]
+	mi := &file_api_varve_v1_policy_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -793,7 +898,7 @@ func (x *Policy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Policy.ProtoReflect.Descriptor instead.
 func (*Policy) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_policy_proto_rawDescGZIP(), []int{9}
+	return file_api_varve_v1_policy_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *Policy) GetRef() *eventpb.PolicyRef {
@@ -869,7 +974,7 @@ type ListPoliciesRequest struct {
 
 func (x *ListPoliciesRequest) Reset() {
 	*x = ListPoliciesRequest{}
-	mi := &file_api_varve_v1_policy_proto_msgTypes[10]
+	mi := &file_api_varve_v1_policy_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -881,7 +986,7 @@ func (x *ListPoliciesRequest) String() string {
 func (*ListPoliciesRequest) ProtoMessage() {}
 
 func (x *ListPoliciesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_policy_proto_msgTypes[10]
+	mi := &file_api_varve_v1_policy_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -894,7 +999,7 @@ func (x *ListPoliciesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListPoliciesRequest.ProtoReflect.Descriptor instead.
 func (*ListPoliciesRequest) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_policy_proto_rawDescGZIP(), []int{10}
+	return file_api_varve_v1_policy_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *ListPoliciesRequest) GetNamespace() string {
@@ -922,7 +1027,7 @@ type ListPoliciesResponse struct {
 
 func (x *ListPoliciesResponse) Reset() {
 	*x = ListPoliciesResponse{}
-	mi := &file_api_varve_v1_policy_proto_msgTypes[11]
+	mi := &file_api_varve_v1_policy_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -934,7 +1039,7 @@ func (x *ListPoliciesResponse) String() string {
 func (*ListPoliciesResponse) ProtoMessage() {}
 
 func (x *ListPoliciesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_policy_proto_msgTypes[11]
+	mi := &file_api_varve_v1_policy_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -947,7 +1052,7 @@ func (x *ListPoliciesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListPoliciesResponse.ProtoReflect.Descriptor instead.
 func (*ListPoliciesResponse) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_policy_proto_rawDescGZIP(), []int{11}
+	return file_api_varve_v1_policy_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *ListPoliciesResponse) GetPolicies() []*Policy {
@@ -981,7 +1086,7 @@ type GetPolicyRequest struct {
 
 func (x *GetPolicyRequest) Reset() {
 	*x = GetPolicyRequest{}
-	mi := &file_api_varve_v1_policy_proto_msgTypes[12]
+	mi := &file_api_varve_v1_policy_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -993,7 +1098,7 @@ func (x *GetPolicyRequest) String() string {
 func (*GetPolicyRequest) ProtoMessage() {}
 
 func (x *GetPolicyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_policy_proto_msgTypes[12]
+	mi := &file_api_varve_v1_policy_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1006,7 +1111,7 @@ func (x *GetPolicyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetPolicyRequest.ProtoReflect.Descriptor instead.
 func (*GetPolicyRequest) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_policy_proto_rawDescGZIP(), []int{12}
+	return file_api_varve_v1_policy_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *GetPolicyRequest) GetRef() *eventpb.PolicyRef {
@@ -1034,7 +1139,7 @@ type GetPolicyResponse struct {
 
 func (x *GetPolicyResponse) Reset() {
 	*x = GetPolicyResponse{}
-	mi := &file_api_varve_v1_policy_proto_msgTypes[13]
+	mi := &file_api_varve_v1_policy_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1046,7 +1151,7 @@ func (x *GetPolicyResponse) String() string {
 func (*GetPolicyResponse) ProtoMessage() {}
 
 func (x *GetPolicyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_policy_proto_msgTypes[13]
+	mi := &file_api_varve_v1_policy_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1059,7 +1164,7 @@ func (x *GetPolicyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetPolicyResponse.ProtoReflect.Descriptor instead.
 func (*GetPolicyResponse) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_policy_proto_rawDescGZIP(), []int{13}
+	return file_api_varve_v1_policy_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *GetPolicyResponse) GetPolicy() *Policy {
@@ -1094,7 +1199,7 @@ type DeletePolicyRequest struct {
 
 func (x *DeletePolicyRequest) Reset() {
 	*x = DeletePolicyRequest{}
-	mi := &file_api_varve_v1_policy_proto_msgTypes[14]
+	mi := &file_api_varve_v1_policy_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1106,7 +1211,7 @@ func (x *DeletePolicyRequest) String() string {
 func (*DeletePolicyRequest) ProtoMessage() {}
 
 func (x *DeletePolicyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_policy_proto_msgTypes[14]
+	mi := &file_api_varve_v1_policy_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1119,7 +1224,7 @@ func (x *DeletePolicyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeletePolicyRequest.ProtoReflect.Descriptor instead.
 func (*DeletePolicyRequest) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_policy_proto_rawDescGZIP(), []int{14}
+	return file_api_varve_v1_policy_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *DeletePolicyRequest) GetRef() *eventpb.PolicyRef {
@@ -1152,7 +1257,7 @@ type DeletePolicyResponse struct {
 
 func (x *DeletePolicyResponse) Reset() {
 	*x = DeletePolicyResponse{}
-	mi := &file_api_varve_v1_policy_proto_msgTypes[15]
+	mi := &file_api_varve_v1_policy_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1164,7 +1269,7 @@ func (x *DeletePolicyResponse) String() string {
 func (*DeletePolicyResponse) ProtoMessage() {}
 
 func (x *DeletePolicyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_policy_proto_msgTypes[15]
+	mi := &file_api_varve_v1_policy_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1177,7 +1282,7 @@ func (x *DeletePolicyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeletePolicyResponse.ProtoReflect.Descriptor instead.
 func (*DeletePolicyResponse) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_policy_proto_rawDescGZIP(), []int{15}
+	return file_api_varve_v1_policy_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *DeletePolicyResponse) GetRevision() uint64 {
@@ -1201,7 +1306,7 @@ type VerdictRequest struct {
 
 func (x *VerdictRequest) Reset() {
 	*x = VerdictRequest{}
-	mi := &file_api_varve_v1_policy_proto_msgTypes[16]
+	mi := &file_api_varve_v1_policy_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1213,7 +1318,7 @@ func (x *VerdictRequest) String() string {
 func (*VerdictRequest) ProtoMessage() {}
 
 func (x *VerdictRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_policy_proto_msgTypes[16]
+	mi := &file_api_varve_v1_policy_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1226,7 +1331,7 @@ func (x *VerdictRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VerdictRequest.ProtoReflect.Descriptor instead.
 func (*VerdictRequest) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_policy_proto_rawDescGZIP(), []int{16}
+	return file_api_varve_v1_policy_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *VerdictRequest) GetFrom() string {
@@ -1280,7 +1385,7 @@ type RequestQuestion struct {
 
 func (x *RequestQuestion) Reset() {
 	*x = RequestQuestion{}
-	mi := &file_api_varve_v1_policy_proto_msgTypes[17]
+	mi := &file_api_varve_v1_policy_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1292,7 +1397,7 @@ func (x *RequestQuestion) String() string {
 func (*RequestQuestion) ProtoMessage() {}
 
 func (x *RequestQuestion) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_policy_proto_msgTypes[17]
+	mi := &file_api_varve_v1_policy_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1305,7 +1410,7 @@ func (x *RequestQuestion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RequestQuestion.ProtoReflect.Descriptor instead.
 func (*RequestQuestion) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_policy_proto_rawDescGZIP(), []int{17}
+	return file_api_varve_v1_policy_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *RequestQuestion) GetMethod() string {
@@ -1383,7 +1488,7 @@ type VerdictResponse struct {
 
 func (x *VerdictResponse) Reset() {
 	*x = VerdictResponse{}
-	mi := &file_api_varve_v1_policy_proto_msgTypes[18]
+	mi := &file_api_varve_v1_policy_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1395,7 +1500,7 @@ func (x *VerdictResponse) String() string {
 func (*VerdictResponse) ProtoMessage() {}
 
 func (x *VerdictResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_policy_proto_msgTypes[18]
+	mi := &file_api_varve_v1_policy_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1408,7 +1513,7 @@ func (x *VerdictResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VerdictResponse.ProtoReflect.Descriptor instead.
 func (*VerdictResponse) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_policy_proto_rawDescGZIP(), []int{18}
+	return file_api_varve_v1_policy_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *VerdictResponse) GetAllowed() bool {
@@ -1535,7 +1640,7 @@ type VerdictService struct {
 
 func (x *VerdictService) Reset() {
 	*x = VerdictService{}
-	mi := &file_api_varve_v1_policy_proto_msgTypes[19]
+	mi := &file_api_varve_v1_policy_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1547,7 +1652,7 @@ func (x *VerdictService) String() string {
 func (*VerdictService) ProtoMessage() {}
 
 func (x *VerdictService) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_policy_proto_msgTypes[19]
+	mi := &file_api_varve_v1_policy_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1560,7 +1665,7 @@ func (x *VerdictService) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VerdictService.ProtoReflect.Descriptor instead.
 func (*VerdictService) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_policy_proto_rawDescGZIP(), []int{19}
+	return file_api_varve_v1_policy_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *VerdictService) GetName() string {
@@ -1604,7 +1709,7 @@ type VerdictBackend struct {
 
 func (x *VerdictBackend) Reset() {
 	*x = VerdictBackend{}
-	mi := &file_api_varve_v1_policy_proto_msgTypes[20]
+	mi := &file_api_varve_v1_policy_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1616,7 +1721,7 @@ func (x *VerdictBackend) String() string {
 func (*VerdictBackend) ProtoMessage() {}
 
 func (x *VerdictBackend) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_policy_proto_msgTypes[20]
+	mi := &file_api_varve_v1_policy_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1629,7 +1734,7 @@ func (x *VerdictBackend) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VerdictBackend.ProtoReflect.Descriptor instead.
 func (*VerdictBackend) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_policy_proto_rawDescGZIP(), []int{20}
+	return file_api_varve_v1_policy_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *VerdictBackend) GetAddress() string {
@@ -1681,7 +1786,7 @@ type VerdictParty struct {
 
 func (x *VerdictParty) Reset() {
 	*x = VerdictParty{}
-	mi := &file_api_varve_v1_policy_proto_msgTypes[21]
+	mi := &file_api_varve_v1_policy_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1693,7 +1798,7 @@ func (x *VerdictParty) String() string {
 func (*VerdictParty) ProtoMessage() {}
 
 func (x *VerdictParty) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_policy_proto_msgTypes[21]
+	mi := &file_api_varve_v1_policy_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1706,7 +1811,7 @@ func (x *VerdictParty) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VerdictParty.ProtoReflect.Descriptor instead.
 func (*VerdictParty) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_policy_proto_rawDescGZIP(), []int{21}
+	return file_api_varve_v1_policy_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *VerdictParty) GetName() string {
@@ -1782,7 +1887,7 @@ type DirectionVerdict struct {
 
 func (x *DirectionVerdict) Reset() {
 	*x = DirectionVerdict{}
-	mi := &file_api_varve_v1_policy_proto_msgTypes[22]
+	mi := &file_api_varve_v1_policy_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1794,7 +1899,7 @@ func (x *DirectionVerdict) String() string {
 func (*DirectionVerdict) ProtoMessage() {}
 
 func (x *DirectionVerdict) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_policy_proto_msgTypes[22]
+	mi := &file_api_varve_v1_policy_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1807,7 +1912,7 @@ func (x *DirectionVerdict) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DirectionVerdict.ProtoReflect.Descriptor instead.
 func (*DirectionVerdict) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_policy_proto_rawDescGZIP(), []int{22}
+	return file_api_varve_v1_policy_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *DirectionVerdict) GetAllowed() bool {
@@ -1934,7 +2039,7 @@ type DecidingRule struct {
 
 func (x *DecidingRule) Reset() {
 	*x = DecidingRule{}
-	mi := &file_api_varve_v1_policy_proto_msgTypes[23]
+	mi := &file_api_varve_v1_policy_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1946,7 +2051,7 @@ func (x *DecidingRule) String() string {
 func (*DecidingRule) ProtoMessage() {}
 
 func (x *DecidingRule) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_policy_proto_msgTypes[23]
+	mi := &file_api_varve_v1_policy_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1959,7 +2064,7 @@ func (x *DecidingRule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DecidingRule.ProtoReflect.Descriptor instead.
 func (*DecidingRule) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_policy_proto_rawDescGZIP(), []int{23}
+	return file_api_varve_v1_policy_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *DecidingRule) GetPolicy() *eventpb.PolicyRef {
@@ -2043,7 +2148,7 @@ type IsolatingSpec struct {
 
 func (x *IsolatingSpec) Reset() {
 	*x = IsolatingSpec{}
-	mi := &file_api_varve_v1_policy_proto_msgTypes[24]
+	mi := &file_api_varve_v1_policy_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2055,7 +2160,7 @@ func (x *IsolatingSpec) String() string {
 func (*IsolatingSpec) ProtoMessage() {}
 
 func (x *IsolatingSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_policy_proto_msgTypes[24]
+	mi := &file_api_varve_v1_policy_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2068,7 +2173,7 @@ func (x *IsolatingSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IsolatingSpec.ProtoReflect.Descriptor instead.
 func (*IsolatingSpec) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_policy_proto_rawDescGZIP(), []int{24}
+	return file_api_varve_v1_policy_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *IsolatingSpec) GetPolicy() *eventpb.PolicyRef {
@@ -2107,7 +2212,7 @@ type NameVerdict struct {
 
 func (x *NameVerdict) Reset() {
 	*x = NameVerdict{}
-	mi := &file_api_varve_v1_policy_proto_msgTypes[25]
+	mi := &file_api_varve_v1_policy_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2119,7 +2224,7 @@ func (x *NameVerdict) String() string {
 func (*NameVerdict) ProtoMessage() {}
 
 func (x *NameVerdict) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_policy_proto_msgTypes[25]
+	mi := &file_api_varve_v1_policy_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2132,7 +2237,7 @@ func (x *NameVerdict) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NameVerdict.ProtoReflect.Descriptor instead.
 func (*NameVerdict) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_policy_proto_rawDescGZIP(), []int{25}
+	return file_api_varve_v1_policy_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *NameVerdict) GetName() string {
@@ -2181,7 +2286,7 @@ type LearnedAddress struct {
 
 func (x *LearnedAddress) Reset() {
 	*x = LearnedAddress{}
-	mi := &file_api_varve_v1_policy_proto_msgTypes[26]
+	mi := &file_api_varve_v1_policy_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2193,7 +2298,7 @@ func (x *LearnedAddress) String() string {
 func (*LearnedAddress) ProtoMessage() {}
 
 func (x *LearnedAddress) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_policy_proto_msgTypes[26]
+	mi := &file_api_varve_v1_policy_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2206,7 +2311,7 @@ func (x *LearnedAddress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LearnedAddress.ProtoReflect.Descriptor instead.
 func (*LearnedAddress) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_policy_proto_rawDescGZIP(), []int{26}
+	return file_api_varve_v1_policy_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *LearnedAddress) GetName() string {
@@ -2255,7 +2360,7 @@ var File_api_varve_v1_policy_proto protoreflect.FileDescriptor
 
 const file_api_varve_v1_policy_proto_rawDesc = "" +
 	"\n" +
-	"\x19api/varve/v1/policy.proto\x12\bvarve.v1\x1a\x1bapi/findingpb/finding.proto\x1a\x18api/varve/v1/guard.proto\x1a\x19api/varve/v1/moment.proto\x1a\x17log/eventpb/event.proto\"\xc6\x02\n" +
+	"\x19api/varve/v1/policy.proto\x12\bvarve.v1\x1a\x1bapi/findingpb/finding.proto\x1a\x18api/varve/v1/guard.proto\x1a\x19api/varve/v1/moment.proto\x1a\x17log/eventpb/event.proto\"\xeb\x02\n" +
 	"\x12ApplyPolicyRequest\x12\x1a\n" +
 	"\bmanifest\x18\x01 \x01(\tR\bmanifest\x12\x16\n" +
 	"\x06source\x18\x02 \x01(\tR\x06source\x12\x1d\n" +
@@ -2267,8 +2372,17 @@ const file_api_varve_v1_policy_proto_rawDesc = "" +
 	"\vname_behind\x18\a \x01(\bR\n" +
 	"nameBehind\x12\x19\n" +
 	"\bwatch_ns\x18\b \x01(\x03R\awatchNs\x12,\n" +
-	"\x04more\x18\t \x03(\v2\x18.varve.v1.PolicyManifestR\x04moreB\x14\n" +
-	"\x12_expected_revision\"D\n" +
+	"\x04more\x18\t \x03(\v2\x18.varve.v1.PolicyManifestR\x04more\x12#\n" +
+	"\rseen_revision\x18\n" +
+	" \x01(\x04R\fseenRevisionB\x14\n" +
+	"\x12_expected_revision\"\x8c\x01\n" +
+	"\x0ePolicyConflict\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
+	"\x04diff\x18\x02 \x01(\tR\x04diff\x12\x1a\n" +
+	"\brevision\x18\x03 \x01(\x04R\brevision\x12\x14\n" +
+	"\x05actor\x18\x04 \x01(\tR\x05actor\x12 \n" +
+	"\ftime_unix_ns\x18\x05 \x01(\x03R\n" +
+	"timeUnixNs\"D\n" +
 	"\x0ePolicyManifest\x12\x1a\n" +
 	"\bmanifest\x18\x01 \x01(\tR\bmanifest\x12\x16\n" +
 	"\x06source\x18\x02 \x01(\tR\x06source\"\xde\x01\n" +
@@ -2281,7 +2395,7 @@ const file_api_varve_v1_policy_proto_rawDesc = "" +
 	"\aCREATED\x10\x01\x12\x0e\n" +
 	"\n" +
 	"CONFIGURED\x10\x02\x12\r\n" +
-	"\tUNCHANGED\x10\x03\"\x89\x02\n" +
+	"\tUNCHANGED\x10\x03\"\xee\x02\n" +
 	"\x13ApplyPolicyResponse\x123\n" +
 	"\bpolicies\x18\x01 \x03(\v2\x17.varve.v1.AppliedPolicyR\bpolicies\x123\n" +
 	"\bwarnings\x18\x02 \x03(\v2\x17.varve.v1.PolicyWarningR\bwarnings\x12\x14\n" +
@@ -2289,7 +2403,9 @@ const file_api_varve_v1_policy_proto_rawDesc = "" +
 	"\x06behind\x18\x04 \x03(\v2\x14.varve.v1.NodeBehindR\x06behind\x12\x1d\n" +
 	"\n" +
 	"stays_open\x18\x05 \x03(\tR\tstaysOpen\x12%\n" +
-	"\x05guard\x18\x06 \x01(\v2\x0f.varve.v1.GuardR\x05guard\"8\n" +
+	"\x05guard\x18\x06 \x01(\v2\x0f.varve.v1.GuardR\x05guard\x12+\n" +
+	"\x11compared_revision\x18\a \x01(\x04R\x10comparedRevision\x126\n" +
+	"\tconflicts\x18\b \x03(\v2\x18.varve.v1.PolicyConflictR\tconflicts\"8\n" +
 	"\n" +
 	"NodeBehind\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x16\n" +
@@ -2466,97 +2582,99 @@ func file_api_varve_v1_policy_proto_rawDescGZIP() []byte {
 }
 
 var file_api_varve_v1_policy_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_api_varve_v1_policy_proto_msgTypes = make([]protoimpl.MessageInfo, 27)
+var file_api_varve_v1_policy_proto_msgTypes = make([]protoimpl.MessageInfo, 28)
 var file_api_varve_v1_policy_proto_goTypes = []any{
 	(AppliedPolicy_Action)(0),      // 0: varve.v1.AppliedPolicy.Action
 	(*ApplyPolicyRequest)(nil),     // 1: varve.v1.ApplyPolicyRequest
-	(*PolicyManifest)(nil),         // 2: varve.v1.PolicyManifest
-	(*AppliedPolicy)(nil),          // 3: varve.v1.AppliedPolicy
-	(*ApplyPolicyResponse)(nil),    // 4: varve.v1.ApplyPolicyResponse
-	(*NodeBehind)(nil),             // 5: varve.v1.NodeBehind
-	(*PolicyWarning)(nil),          // 6: varve.v1.PolicyWarning
-	(*PolicyError)(nil),            // 7: varve.v1.PolicyError
-	(*ValidatePolicyRequest)(nil),  // 8: varve.v1.ValidatePolicyRequest
-	(*ValidatePolicyResponse)(nil), // 9: varve.v1.ValidatePolicyResponse
-	(*Policy)(nil),                 // 10: varve.v1.Policy
-	(*ListPoliciesRequest)(nil),    // 11: varve.v1.ListPoliciesRequest
-	(*ListPoliciesResponse)(nil),   // 12: varve.v1.ListPoliciesResponse
-	(*GetPolicyRequest)(nil),       // 13: varve.v1.GetPolicyRequest
-	(*GetPolicyResponse)(nil),      // 14: varve.v1.GetPolicyResponse
-	(*DeletePolicyRequest)(nil),    // 15: varve.v1.DeletePolicyRequest
-	(*DeletePolicyResponse)(nil),   // 16: varve.v1.DeletePolicyResponse
-	(*VerdictRequest)(nil),         // 17: varve.v1.VerdictRequest
-	(*RequestQuestion)(nil),        // 18: varve.v1.RequestQuestion
-	(*VerdictResponse)(nil),        // 19: varve.v1.VerdictResponse
-	(*VerdictService)(nil),         // 20: varve.v1.VerdictService
-	(*VerdictBackend)(nil),         // 21: varve.v1.VerdictBackend
-	(*VerdictParty)(nil),           // 22: varve.v1.VerdictParty
-	(*DirectionVerdict)(nil),       // 23: varve.v1.DirectionVerdict
-	(*DecidingRule)(nil),           // 24: varve.v1.DecidingRule
-	(*IsolatingSpec)(nil),          // 25: varve.v1.IsolatingSpec
-	(*NameVerdict)(nil),            // 26: varve.v1.NameVerdict
-	(*LearnedAddress)(nil),         // 27: varve.v1.LearnedAddress
-	(*eventpb.PolicyRef)(nil),      // 28: varve.event.v1.PolicyRef
-	(*Guard)(nil),                  // 29: varve.v1.Guard
-	(*eventpb.PolicySpec)(nil),     // 30: varve.event.v1.PolicySpec
-	(*Moment)(nil),                 // 31: varve.v1.Moment
-	(*findingpb.Finding)(nil),      // 32: varve.finding.v1.Finding
+	(*PolicyConflict)(nil),         // 2: varve.v1.PolicyConflict
+	(*PolicyManifest)(nil),         // 3: varve.v1.PolicyManifest
+	(*AppliedPolicy)(nil),          // 4: varve.v1.AppliedPolicy
+	(*ApplyPolicyResponse)(nil),    // 5: varve.v1.ApplyPolicyResponse
+	(*NodeBehind)(nil),             // 6: varve.v1.NodeBehind
+	(*PolicyWarning)(nil),          // 7: varve.v1.PolicyWarning
+	(*PolicyError)(nil),            // 8: varve.v1.PolicyError
+	(*ValidatePolicyRequest)(nil),  // 9: varve.v1.ValidatePolicyRequest
+	(*ValidatePolicyResponse)(nil), // 10: varve.v1.ValidatePolicyResponse
+	(*Policy)(nil),                 // 11: varve.v1.Policy
+	(*ListPoliciesRequest)(nil),    // 12: varve.v1.ListPoliciesRequest
+	(*ListPoliciesResponse)(nil),   // 13: varve.v1.ListPoliciesResponse
+	(*GetPolicyRequest)(nil),       // 14: varve.v1.GetPolicyRequest
+	(*GetPolicyResponse)(nil),      // 15: varve.v1.GetPolicyResponse
+	(*DeletePolicyRequest)(nil),    // 16: varve.v1.DeletePolicyRequest
+	(*DeletePolicyResponse)(nil),   // 17: varve.v1.DeletePolicyResponse
+	(*VerdictRequest)(nil),         // 18: varve.v1.VerdictRequest
+	(*RequestQuestion)(nil),        // 19: varve.v1.RequestQuestion
+	(*VerdictResponse)(nil),        // 20: varve.v1.VerdictResponse
+	(*VerdictService)(nil),         // 21: varve.v1.VerdictService
+	(*VerdictBackend)(nil),         // 22: varve.v1.VerdictBackend
+	(*VerdictParty)(nil),           // 23: varve.v1.VerdictParty
+	(*DirectionVerdict)(nil),       // 24: varve.v1.DirectionVerdict
+	(*DecidingRule)(nil),           // 25: varve.v1.DecidingRule
+	(*IsolatingSpec)(nil),          // 26: varve.v1.IsolatingSpec
+	(*NameVerdict)(nil),            // 27: varve.v1.NameVerdict
+	(*LearnedAddress)(nil),         // 28: varve.v1.LearnedAddress
+	(*eventpb.PolicyRef)(nil),      // 29: varve.event.v1.PolicyRef
+	(*Guard)(nil),                  // 30: varve.v1.Guard
+	(*eventpb.PolicySpec)(nil),     // 31: varve.event.v1.PolicySpec
+	(*Moment)(nil),                 // 32: varve.v1.Moment
+	(*findingpb.Finding)(nil),      // 33: varve.finding.v1.Finding
 }
 var file_api_varve_v1_policy_proto_depIdxs = []int32{
-	2,  // 0: varve.v1.ApplyPolicyRequest.more:type_name -> varve.v1.PolicyManifest
-	28, // 1: varve.v1.AppliedPolicy.ref:type_name -> varve.event.v1.PolicyRef
+	3,  // 0: varve.v1.ApplyPolicyRequest.more:type_name -> varve.v1.PolicyManifest
+	29, // 1: varve.v1.AppliedPolicy.ref:type_name -> varve.event.v1.PolicyRef
 	0,  // 2: varve.v1.AppliedPolicy.action:type_name -> varve.v1.AppliedPolicy.Action
-	3,  // 3: varve.v1.ApplyPolicyResponse.policies:type_name -> varve.v1.AppliedPolicy
-	6,  // 4: varve.v1.ApplyPolicyResponse.warnings:type_name -> varve.v1.PolicyWarning
-	5,  // 5: varve.v1.ApplyPolicyResponse.behind:type_name -> varve.v1.NodeBehind
-	29, // 6: varve.v1.ApplyPolicyResponse.guard:type_name -> varve.v1.Guard
-	28, // 7: varve.v1.ValidatePolicyResponse.valid:type_name -> varve.event.v1.PolicyRef
-	7,  // 8: varve.v1.ValidatePolicyResponse.errors:type_name -> varve.v1.PolicyError
-	6,  // 9: varve.v1.ValidatePolicyResponse.warnings:type_name -> varve.v1.PolicyWarning
-	28, // 10: varve.v1.Policy.ref:type_name -> varve.event.v1.PolicyRef
-	30, // 11: varve.v1.Policy.specs:type_name -> varve.event.v1.PolicySpec
-	10, // 12: varve.v1.ListPoliciesResponse.policies:type_name -> varve.v1.Policy
-	31, // 13: varve.v1.ListPoliciesResponse.at:type_name -> varve.v1.Moment
-	28, // 14: varve.v1.GetPolicyRequest.ref:type_name -> varve.event.v1.PolicyRef
-	10, // 15: varve.v1.GetPolicyResponse.policy:type_name -> varve.v1.Policy
-	31, // 16: varve.v1.GetPolicyResponse.at:type_name -> varve.v1.Moment
-	28, // 17: varve.v1.DeletePolicyRequest.ref:type_name -> varve.event.v1.PolicyRef
-	18, // 18: varve.v1.VerdictRequest.request:type_name -> varve.v1.RequestQuestion
-	22, // 19: varve.v1.VerdictResponse.from:type_name -> varve.v1.VerdictParty
-	22, // 20: varve.v1.VerdictResponse.to:type_name -> varve.v1.VerdictParty
-	23, // 21: varve.v1.VerdictResponse.egress:type_name -> varve.v1.DirectionVerdict
-	23, // 22: varve.v1.VerdictResponse.ingress:type_name -> varve.v1.DirectionVerdict
-	26, // 23: varve.v1.VerdictResponse.name:type_name -> varve.v1.NameVerdict
-	31, // 24: varve.v1.VerdictResponse.at:type_name -> varve.v1.Moment
-	20, // 25: varve.v1.VerdictResponse.service:type_name -> varve.v1.VerdictService
-	32, // 26: varve.v1.VerdictResponse.doubts:type_name -> varve.finding.v1.Finding
-	32, // 27: varve.v1.VerdictResponse.findings:type_name -> varve.finding.v1.Finding
-	21, // 28: varve.v1.VerdictService.backends:type_name -> varve.v1.VerdictBackend
-	24, // 29: varve.v1.DirectionVerdict.rules:type_name -> varve.v1.DecidingRule
-	25, // 30: varve.v1.DirectionVerdict.isolated_by:type_name -> varve.v1.IsolatingSpec
-	27, // 31: varve.v1.DirectionVerdict.facts:type_name -> varve.v1.LearnedAddress
-	24, // 32: varve.v1.DirectionVerdict.passed_by:type_name -> varve.v1.DecidingRule
-	28, // 33: varve.v1.DecidingRule.policy:type_name -> varve.event.v1.PolicyRef
-	28, // 34: varve.v1.IsolatingSpec.policy:type_name -> varve.event.v1.PolicyRef
-	24, // 35: varve.v1.NameVerdict.rules:type_name -> varve.v1.DecidingRule
-	27, // 36: varve.v1.NameVerdict.addresses:type_name -> varve.v1.LearnedAddress
-	1,  // 37: varve.v1.PolicyService.Apply:input_type -> varve.v1.ApplyPolicyRequest
-	8,  // 38: varve.v1.PolicyService.Validate:input_type -> varve.v1.ValidatePolicyRequest
-	11, // 39: varve.v1.PolicyService.List:input_type -> varve.v1.ListPoliciesRequest
-	13, // 40: varve.v1.PolicyService.Get:input_type -> varve.v1.GetPolicyRequest
-	15, // 41: varve.v1.PolicyService.Delete:input_type -> varve.v1.DeletePolicyRequest
-	17, // 42: varve.v1.PolicyService.Verdict:input_type -> varve.v1.VerdictRequest
-	4,  // 43: varve.v1.PolicyService.Apply:output_type -> varve.v1.ApplyPolicyResponse
-	9,  // 44: varve.v1.PolicyService.Validate:output_type -> varve.v1.ValidatePolicyResponse
-	12, // 45: varve.v1.PolicyService.List:output_type -> varve.v1.ListPoliciesResponse
-	14, // 46: varve.v1.PolicyService.Get:output_type -> varve.v1.GetPolicyResponse
-	16, // 47: varve.v1.PolicyService.Delete:output_type -> varve.v1.DeletePolicyResponse
-	19, // 48: varve.v1.PolicyService.Verdict:output_type -> varve.v1.VerdictResponse
-	43, // [43:49] is the sub-list for method output_type
-	37, // [37:43] is the sub-list for method input_type
-	37, // [37:37] is the sub-list for extension type_name
-	37, // [37:37] is the sub-list for extension extendee
-	0,  // [0:37] is the sub-list for field type_name
+	4,  // 3: varve.v1.ApplyPolicyResponse.policies:type_name -> varve.v1.AppliedPolicy
+	7,  // 4: varve.v1.ApplyPolicyResponse.warnings:type_name -> varve.v1.PolicyWarning
+	6,  // 5: varve.v1.ApplyPolicyResponse.behind:type_name -> varve.v1.NodeBehind
+	30, // 6: varve.v1.ApplyPolicyResponse.guard:type_name -> varve.v1.Guard
+	2,  // 7: varve.v1.ApplyPolicyResponse.conflicts:type_name -> varve.v1.PolicyConflict
+	29, // 8: varve.v1.ValidatePolicyResponse.valid:type_name -> varve.event.v1.PolicyRef
+	8,  // 9: varve.v1.ValidatePolicyResponse.errors:type_name -> varve.v1.PolicyError
+	7,  // 10: varve.v1.ValidatePolicyResponse.warnings:type_name -> varve.v1.PolicyWarning
+	29, // 11: varve.v1.Policy.ref:type_name -> varve.event.v1.PolicyRef
+	31, // 12: varve.v1.Policy.specs:type_name -> varve.event.v1.PolicySpec
+	11, // 13: varve.v1.ListPoliciesResponse.policies:type_name -> varve.v1.Policy
+	32, // 14: varve.v1.ListPoliciesResponse.at:type_name -> varve.v1.Moment
+	29, // 15: varve.v1.GetPolicyRequest.ref:type_name -> varve.event.v1.PolicyRef
+	11, // 16: varve.v1.GetPolicyResponse.policy:type_name -> varve.v1.Policy
+	32, // 17: varve.v1.GetPolicyResponse.at:type_name -> varve.v1.Moment
+	29, // 18: varve.v1.DeletePolicyRequest.ref:type_name -> varve.event.v1.PolicyRef
+	19, // 19: varve.v1.VerdictRequest.request:type_name -> varve.v1.RequestQuestion
+	23, // 20: varve.v1.VerdictResponse.from:type_name -> varve.v1.VerdictParty
+	23, // 21: varve.v1.VerdictResponse.to:type_name -> varve.v1.VerdictParty
+	24, // 22: varve.v1.VerdictResponse.egress:type_name -> varve.v1.DirectionVerdict
+	24, // 23: varve.v1.VerdictResponse.ingress:type_name -> varve.v1.DirectionVerdict
+	27, // 24: varve.v1.VerdictResponse.name:type_name -> varve.v1.NameVerdict
+	32, // 25: varve.v1.VerdictResponse.at:type_name -> varve.v1.Moment
+	21, // 26: varve.v1.VerdictResponse.service:type_name -> varve.v1.VerdictService
+	33, // 27: varve.v1.VerdictResponse.doubts:type_name -> varve.finding.v1.Finding
+	33, // 28: varve.v1.VerdictResponse.findings:type_name -> varve.finding.v1.Finding
+	22, // 29: varve.v1.VerdictService.backends:type_name -> varve.v1.VerdictBackend
+	25, // 30: varve.v1.DirectionVerdict.rules:type_name -> varve.v1.DecidingRule
+	26, // 31: varve.v1.DirectionVerdict.isolated_by:type_name -> varve.v1.IsolatingSpec
+	28, // 32: varve.v1.DirectionVerdict.facts:type_name -> varve.v1.LearnedAddress
+	25, // 33: varve.v1.DirectionVerdict.passed_by:type_name -> varve.v1.DecidingRule
+	29, // 34: varve.v1.DecidingRule.policy:type_name -> varve.event.v1.PolicyRef
+	29, // 35: varve.v1.IsolatingSpec.policy:type_name -> varve.event.v1.PolicyRef
+	25, // 36: varve.v1.NameVerdict.rules:type_name -> varve.v1.DecidingRule
+	28, // 37: varve.v1.NameVerdict.addresses:type_name -> varve.v1.LearnedAddress
+	1,  // 38: varve.v1.PolicyService.Apply:input_type -> varve.v1.ApplyPolicyRequest
+	9,  // 39: varve.v1.PolicyService.Validate:input_type -> varve.v1.ValidatePolicyRequest
+	12, // 40: varve.v1.PolicyService.List:input_type -> varve.v1.ListPoliciesRequest
+	14, // 41: varve.v1.PolicyService.Get:input_type -> varve.v1.GetPolicyRequest
+	16, // 42: varve.v1.PolicyService.Delete:input_type -> varve.v1.DeletePolicyRequest
+	18, // 43: varve.v1.PolicyService.Verdict:input_type -> varve.v1.VerdictRequest
+	5,  // 44: varve.v1.PolicyService.Apply:output_type -> varve.v1.ApplyPolicyResponse
+	10, // 45: varve.v1.PolicyService.Validate:output_type -> varve.v1.ValidatePolicyResponse
+	13, // 46: varve.v1.PolicyService.List:output_type -> varve.v1.ListPoliciesResponse
+	15, // 47: varve.v1.PolicyService.Get:output_type -> varve.v1.GetPolicyResponse
+	17, // 48: varve.v1.PolicyService.Delete:output_type -> varve.v1.DeletePolicyResponse
+	20, // 49: varve.v1.PolicyService.Verdict:output_type -> varve.v1.VerdictResponse
+	44, // [44:50] is the sub-list for method output_type
+	38, // [38:44] is the sub-list for method input_type
+	38, // [38:38] is the sub-list for extension type_name
+	38, // [38:38] is the sub-list for extension extendee
+	0,  // [0:38] is the sub-list for field type_name
 }
 
 func init() { file_api_varve_v1_policy_proto_init() }
@@ -2567,14 +2685,14 @@ func file_api_varve_v1_policy_proto_init() {
 	file_api_varve_v1_guard_proto_init()
 	file_api_varve_v1_moment_proto_init()
 	file_api_varve_v1_policy_proto_msgTypes[0].OneofWrappers = []any{}
-	file_api_varve_v1_policy_proto_msgTypes[14].OneofWrappers = []any{}
+	file_api_varve_v1_policy_proto_msgTypes[15].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_api_varve_v1_policy_proto_rawDesc), len(file_api_varve_v1_policy_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   27,
+			NumMessages:   28,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -296,8 +296,10 @@ type RevertRequest struct {
 	Only      []string `protobuf:"bytes,5,rep,name=only,proto3" json:"only,omitempty"` // streams of the objects to revert; empty: all
 	// Take back only the fields that the revisions have changed, and keep later changes of the same objects. An older
 	// agent ignores this field, and refuses if there are later changes.
-	KeepLater     bool   `protobuf:"varint,6,opt,name=keep_later,json=keepLater,proto3" json:"keep_later,omitempty"`
-	RequestId     string `protobuf:"bytes,7,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"` // a repeat gets the changes and the revision of the first call, and changes nothing
+	KeepLater bool   `protobuf:"varint,6,opt,name=keep_later,json=keepLater,proto3" json:"keep_later,omitempty"`
+	RequestId string `protobuf:"bytes,7,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"` // a repeat gets the changes and the revision of the first call, and changes nothing
+	// If not 0, the call fails with ABORTED if an object to revert differs from what it was at this revision of the log.
+	SeenRevision  uint64 `protobuf:"varint,8,opt,name=seen_revision,json=seenRevision,proto3" json:"seen_revision,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -379,6 +381,13 @@ func (x *RevertRequest) GetRequestId() string {
 		return x.RequestId
 	}
 	return ""
+}
+
+func (x *RevertRequest) GetSeenRevision() uint64 {
+	if x != nil {
+		return x.SeenRevision
+	}
+	return 0
 }
 
 type RestoreSnapshotResponse struct {
@@ -799,7 +808,7 @@ const file_api_varve_v1_snapshot_proto_rawDesc = "" +
 	"\x05scope\x18\x02 \x01(\v2\x16.varve.v1.RestoreScopeR\x05scope\x12\x17\n" +
 	"\adry_run\x18\x03 \x01(\bR\x06dryRun\x12\x1d\n" +
 	"\n" +
-	"request_id\x18\x04 \x01(\tR\trequestId\"\xca\x01\n" +
+	"request_id\x18\x04 \x01(\tR\trequestId\"\xef\x01\n" +
 	"\rRevertRequest\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\x12\x17\n" +
 	"\adry_run\x18\x02 \x01(\bR\x06dryRun\x12\x14\n" +
@@ -809,7 +818,8 @@ const file_api_varve_v1_snapshot_proto_rawDesc = "" +
 	"\n" +
 	"keep_later\x18\x06 \x01(\bR\tkeepLater\x12\x1d\n" +
 	"\n" +
-	"request_id\x18\a \x01(\tR\trequestId\"\x8a\x03\n" +
+	"request_id\x18\a \x01(\tR\trequestId\x12#\n" +
+	"\rseen_revision\x18\b \x01(\x04R\fseenRevision\"\x8a\x03\n" +
 	"\x17RestoreSnapshotResponse\x12+\n" +
 	"\x11snapshot_revision\x18\x01 \x01(\x04R\x10snapshotRevision\x122\n" +
 	"\astreams\x18\x02 \x03(\v2\x18.varve.v1.RestoredStreamR\astreams\x12\x1a\n" +

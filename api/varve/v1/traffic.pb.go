@@ -1095,15 +1095,16 @@ type TrafficLine struct {
 	Refusal *TrafficRefusal `protobuf:"bytes,11,opt,name=refusal,proto3" json:"refusal,omitempty"`
 	// Allowed connections that the server has refused or not answered. Both fields are set only if the last connection
 	// to one of the line's servers has failed so.
-	Failed        uint64         `protobuf:"varint,12,opt,name=failed,proto3" json:"failed,omitempty"`
-	FailedUnixNs  int64          `protobuf:"varint,13,opt,name=failed_unix_ns,json=failedUnixNs,proto3" json:"failed_unix_ns,omitempty"`    // the last one
-	Volume        *Volume        `protobuf:"bytes,14,opt,name=volume,proto3" json:"volume,omitempty"`                                       // also of connections that were opened before the period; not set: unknown
-	Stalled       uint64         `protobuf:"varint,15,opt,name=stalled,proto3" json:"stalled,omitempty"`                                    // answered connections whose data then went unacknowledged, at each node that has seen that
-	StalledUnixNs int64          `protobuf:"varint,16,opt,name=stalled_unix_ns,json=stalledUnixNs,proto3" json:"stalled_unix_ns,omitempty"` // the last one
-	Dialled       []*LineService `protobuf:"bytes,17,rep,name=dialled,proto3" json:"dialled,omitempty"`                                     // sorted
-	Zones         []*ZoneVolume  `protobuf:"bytes,18,rep,name=zones,proto3" json:"zones,omitempty"`                                         // the part of volume whose ends both have a zone; sorted
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Failed         uint64         `protobuf:"varint,12,opt,name=failed,proto3" json:"failed,omitempty"`
+	FailedUnixNs   int64          `protobuf:"varint,13,opt,name=failed_unix_ns,json=failedUnixNs,proto3" json:"failed_unix_ns,omitempty"`       // the last one
+	Volume         *Volume        `protobuf:"bytes,14,opt,name=volume,proto3" json:"volume,omitempty"`                                          // also of connections that were opened before the period; not set: unknown
+	Stalled        uint64         `protobuf:"varint,15,opt,name=stalled,proto3" json:"stalled,omitempty"`                                       // answered connections whose data then went unacknowledged, at each node that has seen that
+	StalledUnixNs  int64          `protobuf:"varint,16,opt,name=stalled_unix_ns,json=stalledUnixNs,proto3" json:"stalled_unix_ns,omitempty"`    // the last one
+	Dialled        []*LineService `protobuf:"bytes,17,rep,name=dialled,proto3" json:"dialled,omitempty"`                                        // sorted
+	Zones          []*ZoneVolume  `protobuf:"bytes,18,rep,name=zones,proto3" json:"zones,omitempty"`                                            // the part of volume whose ends both have a zone; sorted
+	AnsweredUnixNs int64          `protobuf:"varint,19,opt,name=answered_unix_ns,json=answeredUnixNs,proto3" json:"answered_unix_ns,omitempty"` // when a server last answered a new connection; 0: not known
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *TrafficLine) Reset() {
@@ -1260,6 +1261,13 @@ func (x *TrafficLine) GetZones() []*ZoneVolume {
 		return x.Zones
 	}
 	return nil
+}
+
+func (x *TrafficLine) GetAnsweredUnixNs() int64 {
+	if x != nil {
+		return x.AnsweredUnixNs
+	}
+	return 0
 }
 
 // LineService is a Service through which a line's clients have reached its servers.
@@ -1894,7 +1902,7 @@ const file_api_varve_v1_traffic_proto_rawDesc = "" +
 	"\x04NAME\x10\x02\x12\v\n" +
 	"\aOUTSIDE\x10\x03\x12\b\n" +
 	"\x04NODE\x10\x04\x12\v\n" +
-	"\aSERVICE\x10\x05\"\xe9\x04\n" +
+	"\aSERVICE\x10\x05\"\x93\x05\n" +
 	"\vTrafficLine\x12\x12\n" +
 	"\x04from\x18\x01 \x01(\rR\x04from\x12\x0e\n" +
 	"\x02to\x18\x02 \x01(\rR\x02to\x12\x12\n" +
@@ -1915,7 +1923,8 @@ const file_api_varve_v1_traffic_proto_rawDesc = "" +
 	"\astalled\x18\x0f \x01(\x04R\astalled\x12&\n" +
 	"\x0fstalled_unix_ns\x18\x10 \x01(\x03R\rstalledUnixNs\x12/\n" +
 	"\adialled\x18\x11 \x03(\v2\x15.varve.v1.LineServiceR\adialled\x12*\n" +
-	"\x05zones\x18\x12 \x03(\v2\x14.varve.v1.ZoneVolumeR\x05zones\"5\n" +
+	"\x05zones\x18\x12 \x03(\v2\x14.varve.v1.ZoneVolumeR\x05zones\x12(\n" +
+	"\x10answered_unix_ns\x18\x13 \x01(\x03R\x0eansweredUnixNs\"5\n" +
 	"\vLineService\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04port\x18\x02 \x01(\tR\x04port\"x\n" +

@@ -23,15 +23,16 @@ func outagesReply(l *tenant.Limit, _ *varvev1.ListOutagesRequest, r *varvev1.Lis
 
 func outage(l *tenant.Limit, o *varvev1.Outage) *varvev1.Outage {
 	out := &varvev1.Outage{
-		Kind:        o.Kind,
-		Open:        o.Open,
-		SinceUnixNs: o.SinceUnixNs,
-		LastUnixNs:  o.LastUnixNs,
-		UntilUnixNs: o.UntilUnixNs,
-		Attempts:    o.Attempts,
-		Links:       each(o.Links, func(link *varvev1.BrokenLink) *varvev1.BrokenLink { return brokenLink(l, link) }),
-		Command:     o.Command,
-		Why:         why(l, o.Why),
+		Kind:          o.Kind,
+		Open:          o.Open,
+		SinceUnixNs:   o.SinceUnixNs,
+		LastUnixNs:    o.LastUnixNs,
+		UntilUnixNs:   o.UntilUnixNs,
+		Attempts:      o.Attempts,
+		Links:         each(o.Links, func(link *varvev1.BrokenLink) *varvev1.BrokenLink { return brokenLink(l, link) }),
+		FailingUnixNs: o.FailingUnixNs,
+		Command:       o.Command,
+		Why:           why(l, o.Why),
 	}
 	for _, e := range slices.Concat(out.Why.GetDiagnosis().GetCauses(), []*varvev1.AuditEvent{out.Why.GetFlip().GetEvent()}) {
 		if o.Cause != nil && e.GetRevision() == o.Cause.Revision {
@@ -53,6 +54,8 @@ func brokenLink(l *tenant.Limit, link *varvev1.BrokenLink) *varvev1.BrokenLink {
 		UntilUnixNs: link.UntilUnixNs,
 		Attempts:    link.Attempts,
 		Server:      link.Server,
+		Denied:      link.Denied,
+		DeniedBy:    link.DeniedBy,
 	}
 	if l.Owns(link.From, link.LastUnixNs) {
 		out.Refusal, out.Stalled = link.Refusal, link.Stalled

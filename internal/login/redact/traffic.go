@@ -122,6 +122,7 @@ func (s sight) line(line *varvev1.TrafficLine, client string) *varvev1.TrafficLi
 		Audited:            line.Audited,
 		Failed:             line.Failed,
 		FailedUnixNs:       line.FailedUnixNs,
+		AnsweredUnixNs:     line.AnsweredUnixNs,
 		Volume:             line.Volume,
 		Stalled:            line.Stalled,
 		StalledUnixNs:      line.StalledUnixNs,

@@ -1,12 +1,13 @@
 // How far each namespace is from default deny. The table is that of `varve policy adopt`, and takes the place of the map and the panel.
 import { computed } from "@preact/signals";
-import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
+import { useLayoutEffect, useRef } from "preact/hooks";
 import { getProgress, type NamespaceProgress, type Progress, type Stage } from "./api-adoption";
-import { isRefusal } from "./api-call";
 import { Close, Command } from "./buttons";
 import { Doubts } from "./coverage";
 import { namespace } from "./data";
-import { checkLogin, limit, server } from "./reader";
+import { Freshness } from "./freshness";
+import { forever, reload, watch } from "./query";
+import { limit, server } from "./reader";
 import { nothing, show, view } from "./state";
 import { full, when } from "./text";
 
@@ -24,42 +25,14 @@ export const showsAdoption = computed(() => isOffered.value && view.value.adopti
 export function AdoptionButton() {
   if (!isOffered.value) return null;
   const on = view.value.adoption;
-  return <button id="adopt" class="btn" aria-pressed={on} onClick={() => show({ ...nothing, adoption: !on }, true)}>Default deny</button>;
+  return <button id="adopt" class="btn" aria-pressed={on} onClick={() => show({ ...nothing, adoption: !on })}>Default deny</button>;
 }
 
-/** Outcome has a value or an error. */
-interface Outcome {
-  time: number;
-  value?: Progress;
-  error?: string;
-}
-
-/** useProgress asks once, and again only on refresh, since the call is costly. */
-function useProgress(): { outcome?: Outcome; busy: boolean; refresh: () => void } {
-  const [outcome, setOutcome] = useState<Outcome>();
-  const [busy, setBusy] = useState(true);
-  useEffect(() => {
-    if (!busy) return;
-    const ending = new AbortController();
-    function finish(result: Omit<Outcome, "time">): void {
-      if (ending.signal.aborted) return;
-      setOutcome({ ...result, time: Date.now() });
-      setBusy(false);
-    }
-    getProgress(ending.signal).then(
-      (value) => finish({ value }),
-      (e: Error) => {
-        if (isRefusal(e)) void checkLogin();
-        finish({ error: e.message });
-      },
-    );
-    return () => ending.abort();
-  }, [busy]);
-  return { outcome, busy, refresh: () => setBusy(true) };
-}
+// The call is costly, so only the user repeats it.
+const progress = watch<Progress>(() => (showsAdoption.value ? { key: ["adoption"], fetch: getProgress, isFinal: forever, pace: "costly", subject: "all" } : null));
 
 export function Adoption() {
-  const { outcome, busy, refresh } = useProgress();
+  const { value, status } = progress.value;
   const frame = useRef<HTMLElement>(null);
   // The focus must not vanish with the table.
   useLayoutEffect(() => {
@@ -69,21 +42,20 @@ export function Adoption() {
     };
   }, []);
   const ns = namespace.value;
-  const rows = outcome?.value?.namespaces.filter((n) => !ns || n.namespace === ns);
+  const rows = value?.namespaces.filter((n) => !ns || n.namespace === ns);
   return (
     <section id="adoption" ref={frame} aria-labelledby="adoption-title" tabIndex={0}>
       <div class="top">
         <h1 id="adoption-title">The way to default deny</h1>
-        <button class="btn" aria-disabled={busy} onClick={refresh}>Refresh</button>
+        <button class="btn" aria-disabled={status === "loading"} onClick={() => reload("adoption")}>Refresh</button>
         <Close />
       </div>
-      <p role="status">{busy || !outcome ? "Reading all flow records …" : `${outcome.value ? "Answered" : "Failed"} at ${when(outcome.time)}.`}</p>
+      <Freshness of={[progress.value]} />
       {view.value.at !== 0 && <p class="note" role="status">The slider is in the past, but this table describes the present.</p>}
-      {outcome?.error !== undefined && <p class="note bad" role="alert">{outcome.error}</p>}
-      <Doubts all={outcome?.value?.doubts ?? []} />
+      <Doubts all={value?.doubts ?? []} />
       {rows?.length === 0 && <p class="note">{ns ? `The namespace ${ns} has no pod.` : "No namespace has a pod."}</p>}
       {rows && rows.length > 0 && (
-        <table class={busy ? "busy" : ""} aria-busy={busy}>
+        <table>
           <thead>
             <tr>{["Namespace", "Pods", "Stage", "Why it waits", "Next step"].map((title) => <th key={title} scope="col">{title}</th>)}</tr>
           </thead>

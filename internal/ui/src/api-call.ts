@@ -14,16 +14,28 @@ export class CallError extends Error {
 /** isRefusal tells whether a call has failed because of who the user is. */
 export const isRefusal = (e: unknown): e is CallError => e instanceof CallError && ["unauthenticated", "permission_denied"].includes(e.code);
 
+const verdictCodes = ["invalid_argument", "not_found", "failed_precondition", "out_of_range", "aborted", "unimplemented"];
+
+/** isTransient tells whether an error says nothing about the request itself, so that an earlier response is still the best one. */
+export const isTransient = (e: unknown): boolean => !(e instanceof CallError && verdictCodes.includes(e.code)) && !isRefusal(e);
+
+/** orNull returns null if what a call asks about does not exist. */
+export const orNull = <T>(response: Promise<T>): Promise<T | null> =>
+  response.catch((e: unknown) => (e instanceof CallError && e.code === "not_found" ? null : Promise.reject(e)));
+
 // eslint-disable-next-line @typescript-eslint/no-explicit-any -- the result of JSON.parse
 export type Json = any;
 
-export async function post(path: string, type: string, body: BodyInit, signal?: AbortSignal): Promise<Response> {
+export const post = (path: string, type: string, body: BodyInit, signal: AbortSignal): Promise<Response> =>
+  send(path, { method: "POST", headers: { "Content-Type": type }, body, signal });
+
+export async function send(path: string, request: RequestInit): Promise<Response> {
   let answer: Response;
   try {
-    answer = await fetch(`api/${path}`, { method: "POST", headers: { "Content-Type": type }, body, signal });
+    answer = await fetch(`api/${path}`, request);
   } catch (e) {
-    if (signal?.aborted) throw e;
-    throw new CallError("unreachable", "varve ui does not answer. Start it again, and open the printed link.");
+    if (request.signal?.aborted) throw e;
+    throw new CallError("unreachable", "The server of the web UI does not answer. If it has ended, run varve ui again, and open the new link.");
   }
   if (answer.ok) return answer;
   const noSession = answer.status === 401 ? { code: "unauthenticated", message: "This browser has no session any more." } : {};
@@ -31,12 +43,12 @@ export async function post(path: string, type: string, body: BodyInit, signal?: 
   throw new CallError(error.code ?? String(answer.status), error.message ?? answer.statusText);
 }
 
-export async function call(method: string, request: object, signal?: AbortSignal): Promise<Json> {
+export async function call(method: string, request: object, signal: AbortSignal): Promise<Json> {
   return (await post(`varve.v1.${method}`, "application/json", JSON.stringify(request), signal)).json();
 }
 
 /** stream calls a method that answers with a stream. In Connect's protocol, each message follows a byte of flags and its length. */
-export async function stream(method: string, request: object, signal?: AbortSignal): Promise<Json[]> {
+export async function stream(method: string, request: object, signal: AbortSignal): Promise<Json[]> {
   const json = new TextEncoder().encode(JSON.stringify(request));
   const head = new DataView(new ArrayBuffer(5));
   head.setUint32(1, json.length);

@@ -14,7 +14,6 @@ export interface Coverage {
   from: number;
   to: number;
   incomplete: boolean;
-  doubts: string[]; // only from getCoverage
   nodes: { node: string; archived: boolean; copied: boolean; summariesUntil: number; begins: number; gaps: { from: number; to: number }[] }[]; // those that have answered
   silent: Silent[];
 }
@@ -82,7 +81,6 @@ export function coverage(c: Json): Coverage {
     from: ms(c.fromUnixNs),
     to: ms(c.toUnixNs),
     incomplete: c.incomplete ?? false,
-    doubts: doubts(c),
     nodes: list(c.nodes).filter((n) => !n.problem).map((n) => ({
       node: n.node,
       archived: n.archived ?? false,
@@ -121,13 +119,13 @@ function portText(protocol: string, ports: string): string {
   return /^\d+$/.test(protocol) ? `${protocol}/ip` : protocol;
 }
 
-async function observe(period: Period, more: object, signal?: AbortSignal): Promise<Flows> {
+async function observe(period: Period, more: object, signal: AbortSignal): Promise<Flows> {
   const all = await stream("FlowService/Observe", { ...period, allNodes: true, ...more }, signal);
   return { flows: all.flatMap((r) => (r.flow ? flow(r.flow) : [])).sort((a, b) => b.time - a.time), coverage: coverage(all.find((r) => r.coverage)?.coverage) };
 }
 
 /** getFlows gets the last flows of all nodes. */
-export async function getFlows(period: Period, { ns, dport, verdict, ...names }: FlowFilter, last: number, signal?: AbortSignal): Promise<Flows> {
+export async function getFlows(period: Period, { ns, dport, verdict, ...names }: FlowFilter, last: number, signal: AbortSignal): Promise<Flows> {
   const port = /^\s*(?:([a-z]\w*|\d{1,3}\/ip)|(\d{1,5})(?:\/(\w+))?)?\s*$/i.exec(dport);
   const noPort = new CallError("invalid_argument", `"${dport}" is no port. Give a number, one with its protocol such as 53/udp, or a protocol such as gre.`);
   if (!port) throw noPort;
@@ -141,6 +139,3 @@ export async function getFlows(period: Period, { ns, dport, verdict, ...names }:
     throw e instanceof CallError && e.message.includes("filter.protocols[") ? noPort : e; // only the agent knows their names
   }
 }
-
-/** getCoverage says what the records of all nodes cover. It asks for the flows of an identity that nobody has. */
-export const getCoverage = async (period: Period): Promise<Coverage> => (await observe(period, { withDoubts: true, filter: { identities: [2 ** 32 - 1] } })).coverage;

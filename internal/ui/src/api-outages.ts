@@ -1,7 +1,8 @@
 // The list of `varve audit outages`.
 import { call, list, ms, num, type Json } from "./api-call";
-import { logEvent, outsideClients, outsideServers, refusal, type Refusal } from "./api-common";
-import type { Period } from "./api-flows";
+import { logEvent, outsideClients, outsideServers, refusal, type LogEvent, type Refusal } from "./api-common";
+import { coverage, doubts, type Coverage, type Period } from "./api-flows";
+import { answer, causesIn } from "./api-why";
 import type { Cause } from "./model";
 
 /** BrokenLink has the names of the map. */
@@ -14,7 +15,10 @@ export interface BrokenLink {
   open: boolean;
   since: number;
   last: number;
+  until: number;
   attempts: number;
+  denied: boolean; // else the log allows it, and it fails all the same
+  deniedBy?: "egress" | "ingress";
   stalled: { to: string; port: string }[]; // other lines of the client on which nothing has worked since
 }
 
@@ -26,8 +30,17 @@ export interface Outage {
   attempts: number;
   links: BrokenLink[];
   cause?: Cause;
+  causes: LogEvent[]; // all changes behind it
+  failing: number; // a moment at which it is open
   reason: string;
-  command: string;
+  command: string; // asks about it
+  commands: string[]; // repair it
+}
+
+export interface Report {
+  outages: Outage[];
+  coverage: Coverage;
+  doubts: string[];
 }
 
 const isAddress = (name: string) => /^[\d.]+$|^[\da-f]*:[\da-f:.]*$/.test(name);
@@ -44,13 +57,18 @@ function brokenLink(l: Json): BrokenLink {
     open: l.open ?? false,
     since: ms(l.sinceUnixNs),
     last: ms(l.lastUnixNs),
+    until: ms(l.untilUnixNs),
     attempts: num(l.attempts),
+    denied: l.denied ?? false,
+    deniedBy: l.deniedBy,
     stalled: list(l.stalled).map((s) => ({ to: s.to, port: s.port ?? "" })),
   };
 }
 
 function outage(o: Json): Outage {
   const since = ms(o.sinceUnixNs);
+  const why = answer(o.why ?? {});
+  const cause = o.cause?.kept ? logEvent(o.cause) : undefined;
   const reasons = list(o.findings).filter((f) => ["verdict", "rule", "failure"].includes(f.part));
   return {
     open: o.open ?? false,
@@ -59,12 +77,16 @@ function outage(o: Json): Outage {
     until: ms(o.untilUnixNs),
     attempts: num(o.attempts),
     links: list(o.links).map(brokenLink),
-    cause: o.cause?.kept ? { is: "event", event: logEvent(o.cause), time: since } : undefined,
+    cause: cause && { is: "event", event: cause, time: since },
+    causes: cause ? [cause, ...causesIn(why)] : [],
+    failing: ms(o.failingUnixNs),
     reason: reasons.map((f) => f.text).join(" "),
     command: o.command,
+    commands: why.diagnosis?.commands ?? [],
   };
 }
 
-export async function getOutages(period: Period, namespace: string): Promise<Outage[]> {
-  return list((await call("OutageService/List", { ...period, namespace })).outages).map(outage);
+export async function getOutages(period: Period, namespace: string, signal: AbortSignal): Promise<Report> {
+  const r = await call("OutageService/List", { ...period, namespace }, signal);
+  return { outages: list(r.outages).map(outage), coverage: coverage(r.coverage), doubts: doubts(r) };
 }

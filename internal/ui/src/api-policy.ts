@@ -1,7 +1,7 @@
 // Testing and applying policies.
-import { call, list, num, type Json } from "./api-call";
+import { call, CallError, list, ms, num, type Json } from "./api-call";
 import { asClient, asServer } from "./api-common";
-import { coverage, doubts, type Coverage } from "./api-flows";
+import { coverage, doubts, type Coverage, type Period } from "./api-flows";
 
 export interface Verdicts {
   flows: number;
@@ -25,11 +25,20 @@ export interface Group {
   events: number;
 }
 
-/** Change is the effect of `apply` on one policy. */
-export interface Change {
+/** Conflict is a change of a policy since the user has seen it. */
+export interface Conflict {
   name: string;
-  action: "created" | "configured" | "unchanged";
-  revision: number;
+  diff: string;
+  revision: number; // 0: it was deleted
+  actor: string;
+  time: number;
+}
+
+/** DryRun says what applying a manifest would do. */
+export interface DryRun {
+  revision: number; // of the log
+  changes: { name: string; creates: boolean }[];
+  conflicts: Conflict[];
 }
 
 function group(g: Json): Group {
@@ -45,35 +54,50 @@ function group(g: Json): Group {
   };
 }
 
+/** groups has each connection once. The API has a group for each set of labels of its pods, each earlier verdict and each reason. */
+function groups(all: Json[]): Group[] {
+  const byConnection = Map.groupBy(all.map(group), (g) => `${g.from} ${g.to} ${g.port} ${g.is}`);
+  const joined = [...byConnection.values()].map((same): Group => ({
+    ...same[0]!,
+    was: [...new Set(same.map((g) => g.was))].join(" or "),
+    because: [...new Set(same.map((g) => g.because))].join("; "),
+    missing: [...new Set(same.flatMap((g) => g.missing))],
+    events: same.reduce((sum, g) => sum + g.events, 0),
+  }));
+  return joined.sort((a, b) => b.events - a.events);
+}
+
 /** replay tests which recorded flows would have another verdict with the policies in the manifest. */
-export async function replay(manifest: string, since: string, until: string, signal?: AbortSignal): Promise<Verdicts> {
-  const r = await call("AuditService/Replay", { manifest, source: "the text", since, until }, signal);
+export async function replay(manifest: string, period: Period, signal: AbortSignal): Promise<Verdicts> {
+  const r = await call("AuditService/Replay", { manifest, source: "the text", ...period }, signal);
   return {
     flows: num(r.flows),
     events: num(r.events),
     unexplained: num(r.unexplained) + num(r.tooOld),
     coverage: coverage(r.coverage),
-    groups: list(r.groups).map(group),
+    groups: groups(list(r.groups)),
     doubts: doubts(r),
     // The doubts have the groups that stand for unknown flows.
-    undecided: list(r.undecidedGroups).filter((g) => num(g.flows) > 0).map(group),
+    undecided: groups(list(r.undecidedGroups).filter((g) => num(g.flows) > 0)),
   };
 }
 
-let rights: Promise<boolean>;
-
-/** mayChange tells whether the page may apply policies. */
-function mayChange(): Promise<boolean> {
-  return (rights ??= fetch("api/rights").then((r) => r.json()).then((r) => r.changes === true, () => false));
+/** In these calls, seenRevision is the revision of the log that the manifest is based on. */
+export async function dryRun(manifest: string, seenRevision: number, signal: AbortSignal): Promise<DryRun> {
+  const r = await call("PolicyService/Apply", { manifest, source: "the text", seenRevision, dryRun: true }, signal);
+  if (!r.comparedRevision) throw new CallError("unimplemented", "This agent cannot detect a conflict. Upgrade it, or use varve policy apply.");
+  return {
+    revision: num(r.comparedRevision),
+    changes: list(r.policies).filter((a) => a.action !== "UNCHANGED").map((a) => ({
+      name: [a.ref?.namespace, a.ref?.name].filter(Boolean).join("/"),
+      creates: a.action === "CREATED",
+    })),
+    conflicts: list(r.conflicts).map((c) => ({ name: c.name, diff: c.diff ?? "", revision: num(c.revision), actor: c.actor ?? "", time: ms(c.timeUnixNs) })),
+  };
 }
 
-/** apply applies policies. With dryRun it only returns what would change. It returns null if the page may not apply policies. */
-export async function apply(manifest: string, dryRun: boolean, signal?: AbortSignal): Promise<Change[] | null> {
-  if (!(await mayChange())) return null;
-  const r = await call("PolicyService/Apply", { manifest, source: "the text", dryRun }, signal);
-  return list(r.policies).map((a) => ({
-    name: [a.ref?.namespace, a.ref?.name].filter(Boolean).join("/"),
-    action: String(a.action ?? "").toLowerCase() as Change["action"],
-    revision: num(a.revision),
-  }));
+/** apply returns the revision of the log that has the policies. */
+export async function apply(manifest: string, seenRevision: number, signal: AbortSignal): Promise<number> {
+  const r = await call("PolicyService/Apply", { manifest, source: "the text", seenRevision }, signal);
+  return Math.max(seenRevision, ...list(r.policies).map((a) => num(a.revision)));
 }

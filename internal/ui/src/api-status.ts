@@ -1,5 +1,5 @@
 // Who answers, and what the user may see.
-import { call, list } from "./api-call";
+import { call, list, send } from "./api-call";
 
 export interface About {
   cluster: string;
@@ -12,7 +12,13 @@ export interface Limit {
   all: boolean;
 }
 
-export async function about(): Promise<About> {
-  const r = await call("AgentService/Status", {});
+export async function about(signal: AbortSignal): Promise<About> {
+  const r = await call("AgentService/Status", {}, signal);
   return { cluster: r.cluster ?? "", limit: r.limit && { namespaces: list(r.limit.namespaces), all: r.limit.allNamespaces ?? false } };
+}
+
+/** getMayChange tells whether the link of the login allows changes. */
+export async function getMayChange(signal: AbortSignal): Promise<boolean> {
+  const response = await send("rights", { signal });
+  return (await response.json()).changes === true;
 }

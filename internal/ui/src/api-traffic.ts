@@ -1,6 +1,8 @@
 // The map and the timeline.
-import { call, list, ms, num, post } from "./api-call";
+import { call, list, ms, num, post, type Json } from "./api-call";
 import { asClient, asServer, logEvent, outsideClients, outsideServers, refusal, type LogEvent, type Refusal, type Silent } from "./api-common";
+import type { Period } from "./api-flows";
+import type { BrokenLink, Outage } from "./api-outages";
 import { volume, zoneVolume, type Volume, type ZoneVolume } from "./api-volume";
 
 export type Kind = "workload" | "name" | "outside" | "node" | "service" | "hidden"; // hidden: workloads that a team may not see
@@ -12,7 +14,6 @@ export interface Party {
 }
 
 export interface Way {
-  pair: number; // number of the pair of workloads, the same for all ports
   from: string;
   to: string;
   port: string; // "5432/tcp"
@@ -21,6 +22,7 @@ export interface Way {
   audited: number;
   failed: number; // allowed, but refused by the server or unanswered; 0 if each server has answered since
   failedAt: number;
+  answeredAt: number;
   volume?: Volume; // not set: unknown
   zones: ZoneVolume[];
   stalls: number; // answered connections whose data then went unacknowledged
@@ -30,8 +32,8 @@ export interface Way {
   refusedBy: "egress" | "ingress";
   since: number; // time of the first drop
   worked: number; // last time that it worked before the drops; 0: never
-  stalled?: number; // the beginning of an outage on another line, which has the failures
-  over?: boolean; // the log says that its last outage has ended
+  listed?: { outage: Outage; link: BrokenLink; stalled: boolean }; // its open outage; stalled: the failures are on another line
+  over?: boolean; // its failures have ended
   refusal?: Refusal; // set if a proxy has refused something on the open connection
 }
 
@@ -72,16 +74,6 @@ export interface Part {
   broken: number;
 }
 
-export interface Break {
-  from: string;
-  to: string;
-  port: string;
-  since: number;
-  until: number;
-  drops: number;
-  refusal?: Refusal;
-}
-
 export interface Timeline {
   from: number;
   to: number;
@@ -89,34 +81,31 @@ export interface Timeline {
   parts: Part[];
   changes: LogEvent[];
   omitted: number; // older changes that are not listed
+  silent: Silent[];
+}
+
+export interface Pulse {
+  now: number; // the end of the flow record
   leaderLost: string; // why newer changes may be missing; empty if the node has a leader
-  breaks: Break[];
 }
 
 /** getPlan lets the page's server arrange the map. */
-export async function getPlan(sketch: Sketch): Promise<Plan> {
-  const r = await (await post("layout", "application/json", JSON.stringify(sketch))).json();
+export async function getPlan(sketch: Sketch, signal: AbortSignal): Promise<Plan> {
+  const r = await (await post("layout", "application/json", JSON.stringify(sketch), signal)).json();
   return { boxes: list(r.boxes), lines: list(r.lines), frames: list(r.frames) };
 }
 
-/** getMap gets the traffic of a moment. at is a time in RFC 3339, or "" for now. */
-export async function getMap(at: string, seconds: number, signal?: AbortSignal): Promise<Traffic> {
-  const r = await call("TrafficService/Map", { at, seconds }, signal);
-  const parties: Party[] = list(r.parties).map((p) => ({
-    name: p.name ?? "",
-    kind: String(p.kind ?? "").toLowerCase() as Kind,
-    pods: num(p.pods),
-  }));
-  const ways = list(r.lines).map((l): Way => ({
-    pair: num(l.from) * parties.length + num(l.to),
-    from: asClient(parties[num(l.from)]?.name),
-    to: asServer(parties[num(l.to)]?.name),
+function way(from: string, to: string, l: Json): Way {
+  return {
+    from,
+    to,
     port: l.port ?? "",
     allowed: num(l.allowed),
     refused: num(l.refused),
     audited: num(l.audited),
     failed: num(l.failed),
     failedAt: ms(l.failedUnixNs),
+    answeredAt: ms(l.answeredUnixNs),
     volume: l.volume && volume(l.volume),
     zones: list(l.zones).map(zoneVolume),
     stalls: num(l.stalled),
@@ -127,7 +116,30 @@ export async function getMap(at: string, seconds: number, signal?: AbortSignal):
     since: ms(l.refusedSinceUnixNs),
     worked: ms(l.workedUntilUnixNs),
     refusal: refusal(l.refusal),
+  };
+}
+
+/** idleWay returns a way without flows. */
+export const idleWay = (from: string, to: string, port: string): Way => way(from, to, { port });
+
+/** partyNamed returns the box for a name of the map. */
+export function partyNamed(name: string): Party {
+  const [word, rest] = name.split(" ");
+  const kind = word === "world" ? "outside" : rest && (word === "service" || word === "node") ? word : name.includes("/") ? "workload" : "name";
+  return { name, kind, pods: 0 };
+}
+
+const silentNodes = (r: Json): Silent[] => list(r.silent).map((s) => ({ node: s.node ?? "", reason: s.reason ?? "" }));
+
+/** getMap gets the traffic of a moment. at is a time in RFC 3339, or "" for now. */
+export async function getMap(at: string, seconds: number, signal: AbortSignal): Promise<Traffic> {
+  const r = await call("TrafficService/Map", { at, seconds }, signal);
+  const parties: Party[] = list(r.parties).map((p) => ({
+    name: p.name ?? "",
+    kind: String(p.kind ?? "").toLowerCase() as Kind,
+    pods: num(p.pods),
   }));
+  const ways = list(r.lines).map((l) => way(asClient(parties[num(l.from)]?.name), asServer(parties[num(l.to)]?.name), l));
   const outside = [outsideClients, outsideServers].filter((name) => ways.some((w) => w.from === name || w.to === name));
   return {
     past: at !== "",
@@ -138,12 +150,12 @@ export async function getMap(at: string, seconds: number, signal?: AbortSignal):
     ways,
     countsLongerTime: r.countsLongerTime === true,
     emptyServices: list(r.emptyServices).map((s) => ({ name: s.name ?? "", port: s.port ?? "", revision: num(s.revision) })),
-    silent: list(r.silent).map((s) => ({ node: s.node ?? "", reason: s.reason ?? "" })),
+    silent: silentNodes(r),
   };
 }
 
-export async function getTimeline(since: string, until: string, parts: number, ns: string, signal?: AbortSignal): Promise<Timeline> {
-  const r = await call("TrafficService/Timeline", { since, until, parts, namespaces: ns ? [ns] : [] }, signal);
+export async function getTimeline(period: Period, parts: number, ns: string, signal: AbortSignal): Promise<Timeline> {
+  const r = await call("TrafficService/Timeline", { ...period, parts, namespaces: ns ? [ns] : [] }, signal);
   return {
     from: ms(r.fromUnixNs),
     to: ms(r.toUnixNs),
@@ -151,15 +163,12 @@ export async function getTimeline(since: string, until: string, parts: number, n
     parts: list(r.parts).map((p) => ({ allowed: num(p.allowed), refused: num(p.refused), broken: num(p.broken) })),
     changes: list(r.changes).map(logEvent),
     omitted: num(r.changesOmitted),
-    leaderLost: r.leaderLost ?? "",
-    breaks: list(r.breaks).map((b) => ({
-      from: asClient(b.from),
-      to: asServer(b.to),
-      port: b.port ?? "",
-      since: ms(b.fromUnixNs),
-      until: ms(b.toUnixNs),
-      drops: num(b.drops),
-      refusal: refusal(b.refusal),
-    })),
+    silent: silentNodes(r),
   };
+}
+
+/** getPulse is cheap, and asks no other node. */
+export async function getPulse(signal: AbortSignal): Promise<Pulse> {
+  const r = await call("TrafficService/Timeline", { since: "1s", parts: 1, thisNode: true }, signal);
+  return { now: ms(r.toUnixNs), leaderLost: r.leaderLost ?? "" };
 }

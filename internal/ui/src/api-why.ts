@@ -114,7 +114,7 @@ function diagnosis(d: Json): Diagnosis {
   };
 }
 
-const effect = (e: Json): Effect | undefined => e && { text: e.text ?? "", examples: list(e.examples) };
+export const effect = (e: Json): Effect | undefined => e && { text: e.text ?? "", examples: list(e.examples) };
 
 function evidence(e: Json): Evidence {
   return {
@@ -134,7 +134,7 @@ function evidence(e: Json): Evidence {
   };
 }
 
-function answer(why: Json): Answer {
+export function answer(why: Json): Answer {
   return {
     outcome: why.outcome ?? "",
     reason: why.reason ?? "",
@@ -150,17 +150,20 @@ function answer(why: Json): Answer {
   };
 }
 
+/** causesIn returns all changes that have broken a connection together. */
+export const causesIn = ({ diagnosis }: Answer): LogEvent[] => (diagnosis?.finding === "broken" ? diagnosis.causes : []);
+
 /** why asks about the ends and the request of an explanation. */
-export async function why({ from, to, refusal }: Pick<Explanation, "from" | "to" | "refusal">, port: string, at: string, signal?: AbortSignal): Promise<Answer> {
+export async function why({ from, to, refusal }: Pick<Explanation, "from" | "to" | "refusal">, port: string, at: string, signal: AbortSignal): Promise<Answer> {
   return answer(await call("AuditService/Why", { from, to, port, at, request: refusal?.question }, signal));
 }
 
 /** whyNoBackend asks as the host of the backends, which policies let in. So only the service itself changes the answer. */
-export async function whyNoBackend(s: EmptyService, revision: number): Promise<Answer> {
-  return answer(await call("AuditService/Why", { from: "reserved:host", to: `service:${s.name}`, port: s.port, at: String(revision) }));
+export async function whyNoBackend(s: EmptyService, revision: number, signal: AbortSignal): Promise<Answer> {
+  return answer(await call("AuditService/Why", { from: "reserved:host", to: `service:${s.name}`, port: s.port, at: String(revision) }, signal));
 }
 
-export async function explain(way: Pick<Way, "from" | "to" | "port" | "refusal">, at: string, seconds: number, signal?: AbortSignal): Promise<Explanation> {
+export async function explain(way: Pick<Way, "from" | "to" | "port" | "refusal">, at: string, seconds: number, signal: AbortSignal): Promise<Explanation> {
   const r = await call("TrafficService/Explain", { from: apiName(way.from), to: apiName(way.to), port: way.port, refusalText: way.refusal?.text, at, seconds }, signal);
   return {
     from: r.from ?? "",

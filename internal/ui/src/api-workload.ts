@@ -4,6 +4,7 @@ import { source, type Source } from "./api-common";
 
 /** Pods are those pods of a workload that have the same labels. */
 export interface Pods {
+  revision: number; // of the log
   names: string[];
   labels: string[]; // "k8s:app=web"
   policies: Source[]; // that select them
@@ -11,10 +12,11 @@ export interface Pods {
 }
 
 /** getWorkload gets a workload's pods at a revision, or now if at is "". */
-export async function getWorkload(name: string, at: string, signal?: AbortSignal): Promise<Pods[]> {
+export async function getWorkload(name: string, at: string, signal: AbortSignal): Promise<Pods[]> {
   const r = await call("WorkloadService/Get", { name, at }, signal);
   const policies = list(r.policies).map(source);
   return list(r.groups).map((g) => ({
+    revision: num(r.at?.revision),
     names: list(g.pods),
     labels: list(g.labels),
     policies: policies.filter((p) => list(g.policies).includes(p.name)),

@@ -1,146 +1,49 @@
-import { computed, effect } from "@preact/signals";
+import { effect, untracked } from "@preact/signals";
 import { render } from "preact";
-import { useEffect, useRef, useState } from "preact/hooks";
+import { useEffect, useRef } from "preact/hooks";
 import { Adoption, AdoptionButton, showsAdoption } from "./adoption";
 import { fitMap, zoomBy } from "./camera";
-import { changes, startAsking } from "./causes";
-import { loading, namespace, namespaces, now, parties, picture, problem, start, timeline } from "./data";
-import { nameOf, objectOf, verbOf } from "./events";
+import { namespace, now } from "./data";
+import { Alarm } from "./freshness";
+import { startLayout } from "./layout";
 import { Legend, Picture } from "./map";
-import type { Line } from "./model";
+import { isTroubled, type Line } from "./model";
 import { namespaceOf } from "./namespace";
 import { Panel } from "./panel";
-import { Limited, LoginEnded, pick, Picker } from "./picker";
-import { isForeign, loginEnded, server } from "./reader";
-import { startAskingAboutServices } from "./services";
+import { Limited, LoginEnded, Picker } from "./picker";
+import { picture } from "./picture";
+import { startProposal } from "./proposal";
+import { startQueries } from "./query";
+import { followLogin, isForeign, loginEnded, onlyNamespace, server } from "./reader";
+import { Search } from "./search";
 import { nothing, show, view } from "./state";
 import { Table } from "./table";
 import { move, Slider, step } from "./timeline";
-import { clock } from "./text";
-
-/** alarm is a failed call, or else the loss of the node's leader. */
-const alarm = computed(() => problem.value || timeline.value?.leaderLost);
+import { UndoDialog } from "./undo-dialog";
 
 const system = matchMedia("(prefers-color-scheme: light)");
 const theme = () => view.value.theme || (system.matches ? "light" : "dark");
 effect(() => void (document.documentElement.dataset.theme = theme()));
 system.addEventListener("change", () => (document.documentElement.dataset.theme = theme()));
 
-const turn = () => show({ theme: theme() === "dark" ? "light" : "dark" });
+const turn = () => show({ theme: theme() === "dark" ? "light" : "dark" }, true);
 const showsFlows = () => view.value.table && !showsAdoption.value;
 const table = () => show({ table: !showsFlows(), adoption: false });
-const whatIf = () => show({ ...nothing, whatIf: !view.value.whatIf }, true);
-
-interface Hit {
-  text: string;
-  note: string;
-  go: () => void;
-}
-
-/** find searches for namespaces, workloads, names, changes and times of day. */
-function find(words: string): Hit[] {
-  const q = words.trim().toLowerCase();
-  if (!q) return [];
-  const hits: Hit[] = [];
-  const time = /^(\d\d?):(\d\d)(?::(\d\d))?$/.exec(q);
-  if (time) {
-    const at = new Date(now());
-    at.setHours(Number(time[1]), Number(time[2]), Number(time[3] ?? 0), 0);
-    if (at.getTime() > now()) at.setDate(at.getDate() - 1);
-    const ms = at.getTime();
-    hits.push({ text: `Go to ${clock(ms)}`, note: at.toDateString(), go: () => goTo(ms) });
-  }
-  const short = (name: string) => name.slice(name.indexOf("/") + 1);
-  const rank = (name: string) => (short(name) === q ? 0 : short(name).startsWith(q) ? 2 : 4) + (isOnMap(name) ? 0 : 1);
-  const found = parties.value.filter((p) => p.name.toLowerCase().includes(q));
-  for (const p of found.sort((a, b) => rank(a.name) - rank(b.name) || (a.name < b.name ? -1 : 1)).slice(0, 7)) {
-    hits.push({ text: p.name, note: p.kind, go: () => select(p.name) });
-  }
-  for (const ns of namespaces.value?.filter((name) => name.includes(q)).slice(0, 3) ?? []) {
-    hits.push({ text: ns, note: "namespace", go: () => pick(ns) });
-  }
-  const lastChanges = new Map(changes.value.filter((c) => nameOf(c).toLowerCase().includes(q)).map((c) => [objectOf(c), c]));
-  for (const [text, c] of [...lastChanges].sort(([, a], [, b]) => b.revision - a.revision).slice(0, 4)) {
-    hits.push({ text, note: `${verbOf(c)} ${clock(c.time)}`, go: () => move(c.time + 1) });
-  }
-  return hits;
-}
-
-const isOnMap = (name: string) => picture.value?.byName.has(name);
-
-/** select selects a box. If the map of the chosen namespace lacks it, select changes the namespace. */
-function select(name: string): void {
-  const home = isForeign(name) ? "" : namespaceOf(name);
-  show({ ...nothing, party: name, ns: isOnMap(name) ? namespace.value : home }, true);
-}
-
-function goTo(at: number): void {
-  const half = view.value.range * 500;
-  const end = Math.min(now(), at + half);
-  show({ at, end: now() - end < 5000 ? 0 : end });
-}
-
-function Search() {
-  const [words, setWords] = useState("");
-  const [open, setOpen] = useState(false);
-  const input = useRef<HTMLInputElement>(null);
-  useEffect(() => {
-    const focus = (e: KeyboardEvent) => {
-      if (e.key !== "/" || typing(e)) return;
-      e.preventDefault();
-      input.current!.focus();
-    };
-    addEventListener("keydown", focus);
-    return () => removeEventListener("keydown", focus);
-  }, []);
-  const hits = open ? find(words) : [];
-  const take = (h?: Hit) => {
-    if (!h) return;
-    h.go();
-    setWords("");
-    input.current!.blur();
-  };
-  return (
-    <div class="find" role="search">
-      <input
-        ref={input}
-        type="text"
-        value={words}
-        placeholder="Workload, name, policy or time"
-        aria-label="Search"
-        onInput={(e) => setWords(e.currentTarget.value)}
-        onFocus={() => setOpen(true)}
-        onBlur={() => setTimeout(() => setOpen(false), 150)}
-        onKeyDown={(e) => {
-          if (e.key === "Enter") take(hits[0]);
-          if (e.key === "Escape") input.current!.blur();
-        }}
-      />
-      <kbd>/</kbd>
-      {open && words.trim() && (
-        <ul>
-          {hits.map((h) => (
-            <li key={h.text + h.note}><button onMouseDown={() => take(h)}>{h.text}<small>{h.note}</small></button></li>
-          ))}
-          {hits.length === 0 && <li class="none">Nothing with this name in the time shown</li>}
-        </ul>
-      )}
-    </div>
-  );
-}
+const whatIf = () => show({ ...nothing, whatIf: !view.value.whatIf });
 
 const typing = (e: KeyboardEvent) => /TEXTAREA|INPUT|SELECT/.test((e.target as Element).tagName) || e.metaKey || e.ctrlKey || e.altKey;
 
 /** nextDrop selects the next refused line. The broken ones come first. */
 function nextDrop(): void {
-  const bad = (picture.value?.lines ?? []).filter((l) => l.standing !== "ok" && l.standing !== "over");
+  const bad = (picture.value?.lines ?? []).filter((l) => isTroubled(l.standing));
   const rank = (l: Line) => (l.standing === "broken" ? 0 : 1);
   bad.sort((a, b) => rank(a) - rank(b) || b.count - a.count);
   const next = bad[(bad.findIndex((l) => l.from === view.value.from && l.to === view.value.to) + 1) % bad.length];
-  if (next) show({ ...nothing, from: next.from, to: next.to }, true);
+  if (next) show({ ...nothing, from: next.from, to: next.to });
 }
 
 const keys: [string, string, () => void][] = [
+  ["/", "search", () => document.getElementById("search")!.focus()],
   ["d", "next refused line", nextDrop],
   ["←", "earlier", () => nudge(-1)],
   ["→", "later", () => nudge(1)],
@@ -155,26 +58,26 @@ const keys: [string, string, () => void][] = [
   ["0", "fit the map", fitMap],
   ["c", "show common lines", () => show({ all: !view.value.all })],
   ["t", "dark or light colours", turn],
-  ["Esc", "back to the whole map", () => show(nothing, true)],
+  ["Esc", "back to the whole map", () => show(nothing)],
 ];
 const named: Record<string, string> = { ArrowLeft: "←", ArrowRight: "→", Escape: "Esc" };
 
 function nudge(direction: 1 | -1): void {
   const at = view.value.at || view.value.end || now();
-  move(at + direction * view.value.range * 10);
+  move(at + direction * view.value.range * 10, view.value.at !== 0);
 }
 
 function App() {
   const help = useRef<HTMLDialogElement>(null);
   useEffect(() => {
     const press = (e: KeyboardEvent) => {
-      if (typing(e)) return;
+      if (typing(e) || document.querySelector("dialog[open]")) return;
       if (e.key === "?") {
         help.current!.showModal();
         return;
       }
       const key = keys.find(([k]) => k === (named[e.key] ?? e.key));
-      if (!key || help.current?.open) return;
+      if (!key) return;
       e.preventDefault();
       key[2]();
     };
@@ -188,7 +91,7 @@ function App() {
   return (
     <>
       <header>
-        <button class="logo" onClick={() => show({ ...nothing, at: 0, end: 0 }, true)} aria-label="varve, back to now">
+        <button class="logo" onClick={() => show({ ...nothing, at: 0, end: 0 })} aria-label="varve, back to now">
           <img src="icon.svg" alt="" width="22" height="22" />
           varve
         </button>
@@ -201,9 +104,8 @@ function App() {
         <AdoptionButton />
         <button class="btn icon" aria-label="Dark or light" onClick={turn}>◐</button>
         <button class="btn icon keys" aria-label="Keys" onClick={() => help.current!.showModal()}>?</button>
-        <div class={`progress ${loading.value ? "on" : ""}`} />
       </header>
-      {alarm.value && <p id="problem" role="alert">{alarm.value}</p>}
+      <Alarm />
       {showsAdoption.value ? <Adoption /> : (
         <>
           <div id="stage">
@@ -214,9 +116,10 @@ function App() {
         </>
       )}
       <Slider />
-      <dialog ref={help} onClick={(e) => e.target === help.current && help.current!.close()}>
+      <UndoDialog />
+      <dialog ref={help} aria-label="Keys" onClick={(e) => e.target === help.current && help.current!.close()}>
         <h2>Keys</h2>
-        <dl>{[["/", "search"], ...keys].map((k) => <div key={String(k[0])}><dt><kbd>{String(k[0])}</kbd></dt><dd>{String(k[1])}</dd></div>)}</dl>
+        <dl>{keys.map(([key, meaning]) => <div key={key}><dt><kbd>{key}</kbd></dt><dd>{meaning}</dd></div>)}</dl>
         <h2>Lines</h2>
         <Legend />
         <p class="faint">Wider lines have more traffic. The numbers in a box are its ports. The bar is at the side whose policy refuses.</p>
@@ -226,7 +129,11 @@ function App() {
   );
 }
 
-start();
-startAsking();
-startAskingAboutServices();
+effect(() => {
+  if (onlyNamespace.value && !namespace.value) untracked(() => show({ ns: onlyNamespace.value }, true));
+});
+followLogin();
+startQueries();
+startProposal();
+startLayout();
 render(<App />, document.body);

@@ -4,6 +4,7 @@ import { conditions, More } from "./clients";
 import { Doubts } from "./coverage";
 import { namespace } from "./data";
 import { actOf, originOf } from "./events";
+import { Freshness } from "./freshness";
 import { namespaceOf, touches } from "./namespace";
 import { checked, most } from "./reach";
 import { nothing, show, view } from "./state";
@@ -28,13 +29,13 @@ function listed(): Assertion[] {
 export const anyViolated = (): boolean => listed().some((a) => a.state === "violated");
 
 export function Assertions() {
-  const { value, error, busy } = checked.value;
+  const { value, error } = checked.value;
   const all = listed();
-  if (!error && !all.length) return null;
+  if (!all.length && (value || !error)) return null;
   return (
-    <section id="assertions" class={`reach ${busy ? "busy" : ""}`} aria-busy={busy}>
+    <section id="assertions" class="reach">
       <h2>Assertions <small>{value && `${full(all.filter((a) => a.state === "kept").length)} of ${full(all.length)} kept`}</small></h2>
-      {error && <p class="note" role="status">{error}</p>}
+      <Freshness of={[checked.value]} />
       <ul class="rows">{all.map((a) => <Item key={a.name} a={a} />)}</ul>
       <Doubts all={value?.doubts ?? []} />
     </section>
@@ -56,7 +57,7 @@ function Item({ a }: { a: Assertion }) {
   if (!shown.length) return <li><div>{summary}</div></li>;
   return (
     <li>
-      <button aria-pressed={selected} onClick={() => show({ ...nothing, assertion: selected ? "" : a.name }, true)}>{summary}</button>
+      <button aria-pressed={selected} onClick={() => show({ ...nothing, assertion: selected ? "" : a.name })}>{summary}</button>
       <div class="violations">
         {shown.map((v, i) => <Violated key={i} v={v} />)}
         {selected ? <More count={others} args={`assertion check ${a.name}`} /> : others > 0 && <p>And {full(others)} more. Click the assertion to see them.</p>}

@@ -1,14 +1,26 @@
 import { useState } from "preact/hooks";
 import type { ComponentChildren } from "preact";
+import type { Line } from "./model";
 import { nothing, show, view } from "./state";
 
 export const Close = () => (
-  <button class="close" aria-label="Close" onClick={() => show(nothing, true)}>
+  <button class="close" aria-label="Close" onClick={() => show(nothing)}>
     ✕
   </button>
 );
 
 export const ShowFlows = () => (view.value.table ? null : <button class="btn" onClick={() => show({ table: true })}>Show its flows</button>);
+
+/** LineRow is an item of a list that selects a line. */
+export const LineRow = ({ line, port = "", value, note }: { line: Line; port?: string; value: string; note?: string }) => (
+  <li>
+    <button onClick={() => show({ ...nothing, from: line.from, to: line.to, port })}>
+      <span class="n">{line.from} → {line.to}</span>
+      <span class="r">{value}</span>
+      {note && <small>{note}</small>}
+    </button>
+  </li>
+);
 
 export function Name({ of }: { of: string }) {
   const slash = of.indexOf("/");

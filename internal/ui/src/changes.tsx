@@ -1,25 +1,26 @@
 // The lists of changes in the panel.
 import { useState } from "preact/hooks";
 import type { LogEvent } from "./api-common";
-import { blamed, changes } from "./causes";
-import { timeline } from "./data";
+import { blamed, changes, momentOf } from "./causes";
+import { timeline, timelineResult } from "./data";
 import { isPolicy, nameOf, topicOf, verbOf } from "./events";
+import { Freshness } from "./freshness";
 import { losses } from "./services";
-import { view } from "./state";
+import { show, view } from "./state";
 import { firstFew, full, when, who } from "./text";
-import { move } from "./timeline";
 
 export function Changes() {
   const policies = changes.value.filter(isPolicy);
   const omitted = timeline.value?.omitted ?? 0;
   return (
-    <>
+    <section id="changes">
       <h2>Changed policies <small>{policies.length || ""}</small></h2>
-      {policies.length ? <List events={policies} /> : <p>{timeline.value ? "None in the time shown." : "Not known yet."}</p>}
+      <Freshness of={[timelineResult.value]} />
+      {policies.length ? <List events={policies} /> : timeline.value && <p>None in the time shown.</p>}
       <Section title="Other changes" events={changes.value.filter((c) => !isPolicy(c) && !c.reported)} />
       <Section title="Reported by nodes and Kubernetes" events={changes.value.filter((c) => !isPolicy(c) && c.reported)} />
       {omitted > 0 && <p class="covered">{full(omitted)} older {omitted === 1 ? "change" : "changes"} of this time{view.value.ns && ", maybe in other namespaces,"} {omitted === 1 ? "is" : "are"} not shown. To see them, move the slider there and choose a shorter time.</p>}
-    </>
+    </section>
   );
 }
 
@@ -88,7 +89,7 @@ function Change({ event: e, inner = false }: { event: LogEvent; inner?: boolean 
   const act = [isPolicy(e) && verbOf(e), e.actor && `by ${who(e.actor)}`].filter(Boolean).join(" ");
   return (
     <li class={`${e.time > (view.value.at || Infinity) ? "later" : ""} ${inner ? "inner" : ""}`}>
-      <button title={e.text} onClick={() => move(e.time + 1)}>
+      <button title={e.text} onClick={() => show({ at: momentOf(e) })}>
         <span class="n">{isPolicy(e) && e.stream ? nameOf(e) : e.text}</span>
         <span class="r">{when(e.time)}</span>
         <small>{act && `${act}, `}revision {full(e.revision)}{blamed.value.has(e.revision) && <b class="bad"> · {losses.value.some((l) => l.revision === e.revision) ? "took the last backend" : "drops began"}</b>}</small>

@@ -3,6 +3,7 @@ import { mostHops, type Opening, type Path, type Via } from "./api-reach";
 import { Command } from "./buttons";
 import { Doubts } from "./coverage";
 import { moment } from "./data";
+import { Freshness } from "./freshness";
 import { clients, most, paths } from "./reach";
 import { limit, server } from "./reader";
 import { show, view } from "./state";
@@ -37,12 +38,11 @@ export function More({ count, args }: { count: number; args: string }) {
 }
 
 export function Clients({ name }: { name: string }) {
-  const { value, error, busy } = clients.value;
+  const { value } = clients.value;
   return (
-    <section id="clients" class={`reach ${busy ? "busy" : ""}`} aria-busy={busy}>
+    <section id="clients" class="reach">
       <h2>Who can reach it <small>{value && full(value.rows.length)}</small></h2>
-      {error && <p class="note" role="status">{error}</p>}
-      {!value && !error && <p>Asking the log …</p>}
+      <Freshness of={[clients.value]} />
       {value?.rows.length === 0 && <p>Nobody at this moment.</p>}
       <ul class="rows">{value?.rows.slice(0, mostClients).map((row, i) => <Row key={i} name={row.from.text} row={row} />)}</ul>
       <More count={(value?.rows.length ?? 0) - mostClients} args={`audit reach --to ${name}`} />
@@ -55,17 +55,16 @@ export function Clients({ name }: { name: string }) {
 export function PathsButton() {
   if (!server.value || limit.value) return null;
   const on = view.value.paths;
-  return <button class="btn" aria-pressed={on} onClick={() => show({ paths: !on }, true)}>Paths from the internet</button>;
+  return <button class="btn" aria-pressed={on} onClick={() => show({ paths: !on })}>Paths from the internet</button>;
 }
 
 export function Paths({ name }: { name: string }) {
   if (!view.value.paths || limit.value) return null;
-  const { value, error, busy } = paths.value;
+  const { value } = paths.value;
   return (
-    <section id="paths" class={`reach ${busy ? "busy" : ""}`} aria-busy={busy}>
+    <section id="paths" class="reach">
       <h2>Shortest paths from the internet <small>{value?.paths.length || ""}</small></h2>
-      {error && <p class="note" role="status">{error}</p>}
-      {!value && !error && <p>Asking the log …</p>}
+      <Freshness of={[paths.value]} />
       {value?.paths.length === 0 && <p><b>No path</b> of at most {mostHops} hops leads from the internet to {name} at this moment.</p>}
       {value?.paths.slice(0, most.paths).map((path, i) => <Steps key={i} path={path} />)}
       <More count={(value?.paths.length ?? 0) - most.paths} args={`audit reach --from world --to ${name} --hops ${mostHops}`} />

@@ -57,6 +57,16 @@ export function Code({ lines, whole = false }: { lines: CodeLine[]; whole?: bool
   );
 }
 
+/** Diff shows a unified diff. */
+export function Diff({ text }: { text: string }) {
+  const lineOf = (l: string): CodeLine => {
+    if (l.startsWith("+++ ")) return { number: 0, text: `# ${l.slice(4)}`, change: "" };
+    if (l.startsWith("@@")) return { number: 0, text: "⋯", change: "" };
+    return { number: 0, text: l.slice(1), change: l[0] === "+" || l[0] === "-" ? l[0] : "" };
+  };
+  return <Code lines={text.trimEnd().split("\n").filter((l) => !l.startsWith("--- ")).map(lineOf)} whole />;
+}
+
 function Yaml({ text }: { text: string }) {
   const [, before, key, rest] = /^(\s*(?:- )?)([^\s:]+:)(.*)$/.exec(text) ?? [];
   return key === undefined ? <>{text}</> : <>{before}<b>{key}</b>{rest}</>;

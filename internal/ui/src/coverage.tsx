@@ -1,9 +1,13 @@
 // Says on which flow records an answer rests.
 import type { Silent } from "./api-common";
 import type { Coverage } from "./api-flows";
+import { seconds, traffic } from "./data";
 import { firstFew, long, when } from "./text";
 
 const names = (all: string[]) => firstFew(all, 5);
+
+/** counted returns the time that the counts of the map cover. */
+export const counted = (): string => long(seconds() * 1000) + (traffic.value?.countsLongerTime ? " or longer" : "");
 
 export function SilentNodes({ nodes }: { nodes: Silent[] }) {
   if (!nodes.length) return null;

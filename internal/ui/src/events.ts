@@ -1,6 +1,7 @@
 // Short texts for the events of the log.
 import type { LogEvent } from "./api-common";
-import type { Flip } from "./api-why";
+import type { Way } from "./api-traffic";
+import type { Explanation, Flip } from "./api-why";
 import type { Cause } from "./model";
 import { full, when, who } from "./text";
 
@@ -50,7 +51,13 @@ export function beginning(word: string, c: Cause, firstDrop: number): string {
 }
 
 /** ending says when an outage ended, and why. */
-export function ending({ time, after, event }: Flip): string {
+function ending({ time, after, event }: Flip): string {
   const cause = event?.kept ? `, when ${who(event.actor)} ${actOf(event)}` : "";
   return after === "absent" ? `One of its ends has been gone since ${when(time)}${cause}.` : `Repaired at ${when(time)}${cause}.`;
+}
+
+/** pastOutage says from when to when a connection was refused. */
+export function pastOutage(way: Way, cause: Cause, e?: Explanation): string {
+  const word = way.worked ? "Was broken from" : "Was denied from";
+  return `${e?.refusal ? `${e.refusal.text}: ` : ""}${beginning(word, cause, way.since)} ${e?.ended ? ending(e.ended) : ""}`;
 }

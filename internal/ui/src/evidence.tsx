@@ -1,32 +1,12 @@
 // What has happened to the packets of a connection, from the flow records.
-import { useEffect, useState } from "preact/hooks";
-import type { Way } from "./api-traffic";
-import { why, type Answer, type Evidence, type Explanation } from "./api-why";
-import { moment } from "./data";
-import { askedAs } from "./reader";
+import type { Answer, Evidence } from "./api-why";
+import { Events } from "./findings";
 import { count, when } from "./text";
-import { Events } from "./undo";
 
-/** useEvidence asks `audit why` about the pods of an explanation, at the selected moment. It returns null if they are gone. */
-export function useEvidence(e: Explanation, way: Way): Answer | null | undefined {
-  const at = moment();
-  const key = `${e.from} ${e.to} ${way.port} ${at} ${e.revision} ${way.failed > 0}`;
-  const [found, setFound] = useState<{ key: string; answer: Answer | null }>();
-  useEffect(() => {
-    const ending = new AbortController();
-    why({ from: askedAs(e.from), to: askedAs(e.to), refusal: e.refusal }, way.port.replace(/-\d+/, ""), at, ending.signal).then(
-      (answer) => setFound({ key, answer }),
-      () => ending.signal.aborted || setFound({ key, answer: null }),
-    );
-    return () => ending.abort();
-  }, [key]);
-  return found?.key === key ? found.answer : undefined;
-}
-
-const sentences = (a: Answer | null | undefined, ...parts: string[]): string[] => (a?.brief ?? []).filter((f) => parts.includes(f.part)).map((f) => f.text);
+const sentences = (a: Answer | undefined, ...parts: string[]): string[] => (a?.brief ?? []).filter((f) => parts.includes(f.part)).map((f) => f.text);
 
 /** mismatch says what stops a connection or lets it pass, as `varve audit why` does. present knows if an allowed one fails. */
-export function mismatch(e: Explanation, present?: Answer | null): string {
+export function mismatch(e: Answer, present?: Answer): string {
   const failure = e.outcome === "allowed" ? sentences(present, "lookup", "failure") : [];
   return (failure.length > 0 ? failure : sentences(e, "verdict", "rule", "lookup")).join(" ") || e.explanation;
 }

@@ -10,7 +10,7 @@ function labelOf(hop: Hop): string {
 /** Hops leaves room for the badges of the links with the given ids. */
 export function Hops({ drawing, badges }: { drawing: Drawing; badges: Set<string> }) {
   return (
-    <g class={paths.value.busy || checked.value.busy ? "busy" : ""}>
+    <g class={[paths.value, checked.value].some((r) => r.value && r.status !== "current") ? "busy" : ""}>
       {hops.value.map((hop) => {
         const route = drawing.routes.get(hop.id);
         if (!route) return null; // the plan has not come yet, or both ends are the same box

@@ -2,13 +2,18 @@ import type { ComponentChildren } from "preact";
 import { useEffect, useLayoutEffect, useMemo, useRef } from "preact/hooks";
 import { signal } from "@preact/signals";
 import { camera, drag, fitMap, size, wheel, zoomBy } from "./camera";
-import { arranged, picture, selected, supposed } from "./data";
+import { trafficResult } from "./data";
+import { Freshness } from "./freshness";
 import { draw, fontSize, label, portRows, portWidth, tip, type Drawing, type Rect, type Route } from "./geometry";
 import type { Box, Graph, Link } from "./graph";
 import { Hops } from "./hops";
+import { arranged, layoutResult } from "./layout";
 import type { Line, Scene, Standing } from "./model";
+import { picture, selected } from "./picture";
+import { supposed } from "./proposal";
 import { hops } from "./reach";
 import { limit, onlyNamespace, seesNamespace } from "./reader";
+import { report } from "./report";
 import { chosen, nothing, show } from "./state";
 import { count, fit, full } from "./text";
 
@@ -74,7 +79,8 @@ export function Picture() {
         {s && s.spots.length === 0 && <p class="empty">{v.ns || limit.value ? "No workload to show." : "There are no containers yet. `varve endpoint add` connects one."}</p>}
         <Hint />
       </div>
-      {a?.graph.reduced && <Reduced graph={a.graph} strokes={strokes} />}
+      <MapFreshness />
+      {s && a?.graph.reduced && <Reduced graph={a.graph} strokes={strokes} />}
       <div class="foot">
         <Legend />
         {common > 0 && (
@@ -92,6 +98,9 @@ export function Picture() {
   );
 }
 
+/** MapFreshness is a component of its own, so that a response that changes nothing does not draw the map again. */
+const MapFreshness = () => <Freshness of={[trafficResult.value, report.value, ...(layoutResult.value.status === "failed" ? [layoutResult.value] : [])]} />;
+
 /** Lens is a component of its own, so that zoom and pan draw nothing else again. */
 function Lens({ scale, children }: { scale: number; children: ComponentChildren }) {
   const { zoom, x, y } = camera.value;
@@ -105,7 +114,7 @@ function Reduced({ graph, strokes }: { graph: Graph; strokes: Stroke[] }) {
   const drawn = strokes.reduce((sum, k) => sum + k.lines.length, 0);
   return (
     <p class="reduced">
-      {(party || (ns && !onlyNamespace.value)) && <button onClick={() => show({ ...nothing, ns: party ? ns : "" }, true)}>← {party && ns ? ns : "All namespaces"}</button>}
+      {(party || (ns && !onlyNamespace.value)) && <button onClick={() => show({ ...nothing, ns: party ? ns : "" })}>← {party && ns ? ns : "All namespaces"}</button>}
       {graph.focus === party
         ? `Only the connections of ${party}${hops.value.length ? ", and the paths to it" : ""}.`
         : `Broken and busy lines only: ${full(drawn)} of ${full(picture.value!.lines.length)} connections. Click ${folded ? "a namespace to open it, or " : ""}a workload for its lines.`}
@@ -150,8 +159,8 @@ function callers(s: Scene, broken: Line): Set<string> {
 /** go selects the line of a stroke. If it stands for several, it opens the namespace at one of its ends. */
 function go({ link, lines }: Pick<Stroke, "link" | "lines">): void {
   const ns = [link.from, link.to].find((id) => id.length > 1 && id.endsWith("/"))?.slice(0, -1);
-  if (lines.length > 1 && ns && seesNamespace(ns)) show({ ...nothing, ns }, true);
-  else show({ ...nothing, from: lines[0]!.from, to: lines[0]!.to }, true);
+  if (lines.length > 1 && ns && seesNamespace(ns)) show({ ...nothing, ns });
+  else show({ ...nothing, from: lines[0]!.from, to: lines[0]!.to });
 }
 
 const words = { ok: "flows", over: "refused earlier, but no longer", refused: "refused", failing: "allowed, but failed", broken: "refused, and worked before", pass: "would pass", undecided: "undecided" };
@@ -195,10 +204,10 @@ function Badge(k: Stroke) {
 
 export const Legend = () => (
   <ul class="legend">
-    <li><svg width="30" height="12"><path class="way ok" d="M0 6h22" /><path class="arrow" d="M21 2.5l7 3.5-7 3.5z" /></svg>allowed</li>
-    <li><svg width="30" height="12"><path class="way broken" d="M0 6h22" /><path class="bar broken" d="M25 0v12" /></svg>broken: worked before</li>
-    <li><svg width="30" height="12"><path class="way failing" d="M0 6h22" /><path class="arrow failing" d="M21 2.5l7 3.5-7 3.5z" /></svg>allowed, but fails</li>
-    <li><svg width="30" height="12"><path class="way refused" d="M0 6h22" /><path class="bar refused" d="M25 1v10" /></svg>refused</li>
+    <li><svg width="30" height="12" aria-hidden="true"><path class="way ok" d="M0 6h22" /><path class="arrow" d="M21 2.5l7 3.5-7 3.5z" /></svg>allowed</li>
+    <li><svg width="30" height="12" aria-hidden="true"><path class="way broken" d="M0 6h22" /><path class="bar broken" d="M25 0v12" /></svg>broken: worked before</li>
+    <li><svg width="30" height="12" aria-hidden="true"><path class="way failing" d="M0 6h22" /><path class="arrow failing" d="M21 2.5l7 3.5-7 3.5z" /></svg>allowed, but fails</li>
+    <li><svg width="30" height="12" aria-hidden="true"><path class="way refused" d="M0 6h22" /><path class="bar refused" d="M25 1v10" /></svg>refused</li>
   </ul>
 );
 
@@ -219,7 +228,8 @@ function rolesOf(strokes: Stroke[]): Map<string, string> {
 
 function BoxView({ box, at, scene, framed, roles }: { box: Box; at: Rect; scene: Scene; framed: boolean; roles: string }) {
   const spot = scene.byName.get(box.id);
-  const pick = () => show(spot ? { ...nothing, party: box.id } : box.ns && box.ns !== chosen().ns && seesNamespace(box.ns) ? { ...nothing, ns: box.ns } : { table: true }, true);
+  const pick = () => show(spot ? { ...nothing, party: box.id } : box.ns && box.ns !== chosen().ns && seesNamespace(box.ns) ? { ...nothing, ns: box.ns } : { table: true });
+  const name = spot ? box.id : label(box, false);
   const rows = portRows(box);
   const left = rows.length ? portWidth : 0;
   const high = at.h / rows.length;
@@ -228,15 +238,15 @@ function BoxView({ box, at, scene, framed, roles }: { box: Box; at: Rect; scene:
     <g
       class={`spot ${box.ns ? "" : "outside"} ${box.folded ? "folded" : ""} ${spot?.gone ? "gone" : ""} ${chosen().party === box.id ? "selected" : ""} ${roles}`}
       transform={`translate(${at.x} ${at.y})`}
-      role="button"
-      tabIndex={0}
-      aria-label={spot ? box.id : label(box, false)}
-      data-tip={spot ? box.id : label(box, false)}
+      role="group"
+      aria-label={name}
+      data-tip={name}
       data-note={spot ? notes.filter(Boolean).join(" · ") : "click to see them"}
       onClick={pick}
-      onKeyDown={(e) => e.key === "Enter" && pick()}
+      onKeyDown={(e) => ["Enter", " "].includes(e.key) && pick()}
     >
-      <rect width={at.w} height={at.h} rx={box.ns ? 5 : 13} />
+      {/* In SVG, "tabIndex" has no effect. */}
+      <rect role="button" tabindex={0} aria-label={name} width={at.w} height={at.h} rx={box.ns ? 5 : 13} />
       {rows.length > 0 && <path d={`M${left} 0v${at.h}` + rows.slice(1).map((_, i) => `M0 ${(i + 1) * high}h${left}`).join("")} />}
       {rows.map((text, i) => <text key={i} class="port" x={left / 2 + 1} y={(i + 0.5) * high} font-size={Math.min(11, 62 / text.length)}>{text}</text>)}
       <text x={(left + at.w) / 2} y={at.h / 2} font-size={fontSize}>{fit(label(box, framed), at.w - left - 10, fontSize)}</text>

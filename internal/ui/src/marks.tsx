@@ -69,7 +69,7 @@ export function Marks({ marks, w, top, foot, names }: { marks: Mark[]; w: number
         const [look, label] = [lookOf(m.lead), texts.get(m)];
         const tall = look === "hot" || look === "policy";
         return (
-          <g key={m.lead.revision} class={`mark ${look}`}>
+          <g key={m.lead.revision} class={`mark ${look}`} data-revision={m.lead.revision}>
             <title>{hint(m)}</title>
             <path class="stem" d={`M${m.x} ${top - (covered(m) ? 4 : 8)}V${tall ? foot : top}`} />
             {covered(m) ? null : tall ? <path class="head" d={`M${m.x} ${top - 18}l5 5-5 5-5-5z`} /> : <circle class="head" cx={m.x} cy={top - 13} r={look === "applied" ? 3.5 : 2} />}

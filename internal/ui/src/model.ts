@@ -16,9 +16,8 @@ export interface Line {
   to: string;
   ways: Way[];
   standing: Standing;
-  count: number; // flows, or what was refused
+  count: number; // flows, what was refused, or the attempts of an outage
   refusedBy: "egress" | "ingress";
-  since: number;
   common: boolean; // DNS, a ping of a node, or a line to a spot to which most others also connect
 }
 
@@ -38,11 +37,14 @@ export interface Scene {
   byId: Map<string, Line>;
 }
 
-/** standingOf lets drops explain unanswered connections. Those from before a repair are no failure. */
+/** standingOf calls a way broken only if an open outage has it. It lets drops explain unanswered connections. */
 export function standingOf(w: Way): Standing {
-  if (w.refused === 0) return w.failed > 0 ? "failing" : "ok";
-  return w.over ? "over" : w.worked > 0 ? "broken" : "refused";
+  if (w.listed) return w.listed.link.denied && !w.listed.stalled ? "broken" : "failing";
+  if (w.over) return "over";
+  return w.refused > 0 ? "refused" : w.failed > 0 ? "failing" : "ok";
 }
+
+export const isTroubled = (s: Standing): boolean => s !== "ok" && s !== "over";
 
 const rank: Record<Standing, number> = { ok: 0, over: 1, refused: 2, failing: 3, broken: 4 };
 
@@ -60,12 +62,13 @@ export function scene(t: Traffic, seen: Party[]): Scene {
   const spots = seen.map((p) => spot(p, !present.has(p.name)));
   spots.sort((a, b) => (a.name < b.name ? -1 : 1));
 
-  const lines = new Map<number, Line>();
+  const lines = new Map<string, Line>();
   for (const w of t.ways) {
-    let l = lines.get(w.pair);
+    const id = `${w.from} ${w.to}`;
+    let l = lines.get(id);
     if (!l) {
-      l = { id: `${w.from} ${w.to}`, from: w.from, to: w.to, ways: [], standing: "ok", count: 0, refusedBy: "ingress", since: 0, common: false };
-      lines.set(w.pair, l);
+      l = { id, from: w.from, to: w.to, ways: [], standing: "ok", count: 0, refusedBy: "ingress", common: false };
+      lines.set(id, l);
     }
     l.ways.push(w);
   }
@@ -80,8 +83,9 @@ function finish(l: Line): void {
   const worst = l.ways[0]!;
   l.standing = standingOf(worst);
   l.refusedBy = worst.refusedBy;
-  l.since = worst.since;
-  l.count = l.ways.reduce((sum, w) => sum + (l.standing === "ok" ? w.allowed : l.standing === "failing" ? w.failed : w.refused), 0);
+  const links = new Set(l.ways.flatMap((w) => w.listed?.link ?? []));
+  const counts = links.size ? [...links].map((link) => link.attempts) : l.ways.map((w) => (l.standing === "ok" ? w.allowed : w.refused || w.failed));
+  l.count = counts.reduce((sum, n) => sum + n, 0);
 }
 
 /** markCommon marks lines that most workloads have. There are so many that they would hide the others. */

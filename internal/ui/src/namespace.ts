@@ -24,9 +24,5 @@ function concerns(e: LogEvent, ns: string): boolean {
   return found ? (found[1] ?? found[2]) === ns : /^(policy|restore)\//.test(e.stream);
 }
 
-/** timelineOf keeps the breaks and changes of a namespace. The diagnoses add the other changes that broke something there. */
-export const timelineOf = (t: Timeline, ns: string): Timeline => ({
-  ...t,
-  breaks: t.breaks.filter((b) => touches(b, ns)),
-  changes: t.changes.filter((c) => concerns(c, ns)),
-});
+/** timelineOf keeps the changes of a namespace. The diagnoses add the other changes that broke something there. */
+export const timelineOf = (t: Timeline, ns: string): Timeline => ({ ...t, changes: t.changes.filter((c) => concerns(c, ns)) });

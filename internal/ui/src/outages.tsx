@@ -1,13 +1,13 @@
 // What worked before and fails now. The list is that of `varve audit outages`.
 import type { BrokenLink, Outage } from "./api-outages";
 import type { Way } from "./api-traffic";
-import { outages, picture } from "./data";
 import { beginning } from "./events";
-import type { Cause, Line } from "./model";
+import { endedOutages, openOutages, reportedWays } from "./report";
 import { nothing, show } from "./state";
 import { count, when } from "./text";
 
 const mostCards = 6;
+const mostEnded = 12;
 
 /** headline says what does not work, or what did not. */
 export function headline({ from, to, refusal }: Pick<Way, "from" | "to" | "refusal">, denied: boolean): string {
@@ -24,42 +24,39 @@ export function headline({ from, to, refusal }: Pick<Way, "from" | "to" | "refus
   }
 }
 
-export const openOutages = (): Outage[] => outages.value.filter((o) => o.open);
-
-/** isListed reports whether an open outage has a line. */
-export function isListed({ from, to }: Line): boolean {
-  const ends = (l: BrokenLink) => [l.end, ...l.stalled.map((s) => s.to)];
-  return openOutages().some((o) => o.links.some((l) => l.from === from && ends(l).includes(to)));
+/** select selects the first line of an outage. For one that has ended, it also moves the slider there. */
+function select(o: Outage): void {
+  const link = o.links[0]!;
+  const way = reportedWays.value.find((w) => w.listed?.link === link && !w.listed.stalled);
+  const line = { ...nothing, from: link.from, to: way?.to ?? link.end, port: way?.port ?? link.port };
+  show(o.open ? line : { ...line, at: Math.ceil(o.failing) });
 }
 
-export const hasListedCause = (c: Cause): boolean =>
-  c.is === "event" && openOutages().some((o) => o.cause?.is === "event" && o.cause.event.revision === c.event.revision);
-
-function select({ from, end, port }: BrokenLink): void {
-  show(picture.value?.byId.has(`${from} ${end}`) ? { ...nothing, from, to: end, port } : { ...nothing, party: from }, true);
-}
-
-function summary(o: Outage): string {
+/** summary tells of an outage, or of one of its links. */
+export function summary(o: Outage, link?: BrokenLink): string {
   const word = o.open ? "Since" : "From";
-  const others = o.links.length - 1;
+  const { attempts, last } = link ?? o;
+  const others = link ? 0 : o.links.length - 1;
   return [
     o.cause ? beginning(word, o.cause, o.since) : `${word} ${when(o.since)}.`,
-    o.reason,
+    (!link || link === o.links[0]) && o.reason,
     others > 0 && `The same for ${others} more.`,
-    o.attempts ? `${count(o.attempts)} ${o.attempts === 1 ? "attempt" : "attempts"}, the last at ${when(o.last)}.` : "The client has fallen silent.",
+    attempts ? `${count(attempts)} ${attempts === 1 ? "attempt" : "attempts"}, the last at ${when(last)}.` : "The client has fallen silent.",
     !o.open && `It ended at ${when(o.until)}.`,
   ].filter(Boolean).join(" ");
 }
 
-function Rows({ id, title, list }: { id: string; title: string; list: Outage[] }) {
+const keyOf = ({ links: [first], since }: Outage): string => `${first!.from} ${first!.to} ${first!.port} ${since}`;
+
+function Rows({ id, title, list, most }: { id: string; title: string; list: Outage[]; most?: number }) {
   if (!list.length) return null;
   return (
     <>
       <h2 id={id}>{title} <small>{list.length}</small></h2>
       <ul class="rows">
-        {list.map((o) => (
-          <li key={o.command}>
-            <button onClick={() => select(o.links[0]!)}>
+        {list.slice(0, most).map((o) => (
+          <li key={keyOf(o)}>
+            <button onClick={() => select(o)}>
               <span class="n">{headline(o.links[0]!, o.open)}</span>
               <small>{summary(o)}</small>
             </button>
@@ -70,16 +67,17 @@ function Rows({ id, title, list }: { id: string; title: string; list: Outage[] }
   );
 }
 
-export const Outages = () => (
+export const OpenOutages = () => (
   <>
-    {openOutages().slice(0, mostCards).map((o) => (
-      <button key={o.command} class="card" onClick={() => select(o.links[0]!)}>
+    {openOutages.value.slice(0, mostCards).map((o) => (
+      <button key={keyOf(o)} class="card" onClick={() => select(o)}>
         <span class="chip broken">✕ Broken</span>
         <strong>{headline(o.links[0]!, true)}</strong>
         <small>{summary(o)}</small>
       </button>
     ))}
-    <Rows id="smaller" title="Also broken" list={openOutages().slice(mostCards)} />
-    <Rows id="ended" title="Earlier outages" list={outages.value.filter((o) => !o.open)} />
+    <Rows id="smaller" title="Also broken" list={openOutages.value.slice(mostCards)} />
   </>
 );
+
+export const EndedOutages = () => <Rows id="ended" title="Earlier outages" list={endedOutages.value} most={mostEnded} />;

@@ -6,7 +6,7 @@ import { nothing, show, view } from "./state";
 import { firstFew } from "./text";
 
 /** pick chooses a namespace; "" for all. */
-export const pick = (ns: string): void => show({ ...nothing, whatIf: view.value.whatIf, adoption: view.value.adoption, ns }, true);
+export const pick = (ns: string): void => show({ ...nothing, whatIf: view.value.whatIf, adoption: view.value.adoption, ns });
 
 /** Picker is the browser's own list, in which the user can type the beginning of a name. */
 export function Picker() {

@@ -1,28 +1,39 @@
 // Who can reach the selected workload, whether the assertions hold, and what the map draws of that.
-import { computed } from "@preact/signals";
+import { computed, type ReadonlySignal } from "@preact/signals";
 import { getAssertions, getClients, getPaths, type Opening } from "./api-reach";
 import type { Party } from "./api-traffic";
-import { follow } from "./follow";
+import { moment } from "./data";
 import { namespaceOf } from "./namespace";
-import { isForeign, limit, loginEnded, server } from "./reader";
+import { isSettled, watch, type Result } from "./query";
+import { isForeign, limit, server } from "./reader";
 import { view } from "./state";
 
 /** The page lists and draws at most so many paths, and so many violations of one assertion. */
 export const most = { paths: 10, violations: 30 };
 
-/** workload is the selected one; "" if there is none, or while it is not known whether the user may ask about it. */
-function workload(): string {
+/** selectedWorkload is the selected one; "" if there is none, or while it is not known whether the user may ask about it. */
+export function selectedWorkload(): string {
   const { party } = view.value;
   const isWorkload = namespaceOf(party) !== "" && !party.startsWith("service ");
-  const mayAsk = server.value && !loginEnded.value && !isForeign(party);
+  const mayAsk = server.value && !isForeign(party);
   return isWorkload && mayAsk ? party : "";
 }
 
 const showsOverview = (): boolean => !(view.value.party || view.value.from || view.value.whatIf);
 
-export const clients = follow(workload, getClients);
-export const paths = follow(() => (view.value.paths && !limit.value ? workload() : ""), getPaths);
-export const checked = follow(() => (showsOverview() && !loginEnded.value ? "all" : ""), (_, at, signal) => getAssertions(at, signal));
+/** follow asks about a subject at the slider's moment. It asks nothing while the subject is "". */
+function follow<T>(name: string, subjectOf: () => string, ask: (subject: string, at: string, signal: AbortSignal) => Promise<T>): ReadonlySignal<Result<T>> {
+  return watch(() => {
+    const [subject, at] = [subjectOf(), view.value.at];
+    if (!subject) return null;
+    const fetch = (signal: AbortSignal) => ask(subject, moment(at) || "now", signal);
+    return { key: [name, subject, at], fetch, isFinal: (_, asked) => isSettled(at, asked), pace: "slow", delay: 200, subject };
+  });
+}
+
+export const clients = follow("clients", selectedWorkload, getClients);
+export const paths = follow("paths", () => (view.value.paths && !limit.value ? selectedWorkload() : ""), getPaths);
+export const checked = follow("assertions", () => (showsOverview() ? "all" : ""), (_, at, signal) => getAssertions(at, signal));
 
 /** Hop is a connection that policies allow. The map draws it, whether or not it has traffic. */
 export interface Hop {
@@ -65,6 +76,7 @@ export const hopEnds = computed<Party[]>(() => {
 
 /** including adds the parties that a list lacks. It takes them from known, which has the number of pods, if they are there. */
 export function including(all: Party[], wanted: Party[], known: Party[]): Party[] {
-  const missing = wanted.filter((p) => !all.some((other) => other.name === p.name));
+  const names = new Set(all.map((p) => p.name));
+  const missing = wanted.filter((p) => !names.has(p.name));
   return [...all, ...new Map(missing.map((p) => [p.name, known.find((k) => k.name === p.name) ?? p])).values()];
 }

@@ -1,8 +1,15 @@
 // What the user may see, and whether the login still holds.
-import { computed, signal } from "@preact/signals";
+import { computed, effect, signal } from "@preact/signals";
 import { isRefusal } from "./api-call";
-import { about, type About } from "./api-status";
+import { about, getMayChange, type About } from "./api-status";
 import { namespaceOf } from "./namespace";
+import { forever, loginKey, watch } from "./query";
+
+// Only a limited reader's status is cheap. The data layer asks again when any call is refused.
+const login = watch<About>(() => ({ key: loginKey, fetch: about, isFinal: (a) => !a.limit }));
+const rights = watch(() => ({ key: ["rights"], fetch: getMayChange, isFinal: forever }));
+
+export const mayChange = computed(() => rights.value.value === true);
 
 export const server = signal<About | null>(null);
 
@@ -32,13 +39,14 @@ export function isForeign(name: string): boolean {
 /** askedAs returns an end of an explanation as `audit why` takes it. For a foreign pod, the explanation has its workload. */
 export const askedAs = (end: string): string => (isForeign(end) && !/[ :]/.test(end) ? `workload:${end}` : end);
 
-/** checkLogin asks what the user may see. If that has changed, it loads the page again, which forgets all earlier answers. */
-export async function checkLogin(): Promise<void> {
-  try {
-    const [before, now] = [server.peek(), await about()];
-    if (loginEnded.peek() || (before && JSON.stringify(before.limit) !== JSON.stringify(now.limit))) location.reload();
-    else if (!before) server.value = now;
-  } catch (e) {
-    if (isRefusal(e)) loginEnded.value = e.message; // loading the map shows all other problems
-  }
+/** followLogin loads the page again if what the user may see has changed. That forgets all earlier answers. */
+export function followLogin(): void {
+  effect(() => {
+    const { status, value, error } = login.value;
+    if (isRefusal(error)) loginEnded.value = error.message;
+    if (status !== "current") return;
+    const before = server.peek();
+    if (loginEnded.peek() || (before && JSON.stringify(before.limit) !== JSON.stringify(value!.limit))) location.reload();
+    else if (!before) server.value = value!;
+  });
 }

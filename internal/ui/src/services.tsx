@@ -1,63 +1,53 @@
 // Services without a backend. A client in the host's network, or at a node of an earlier release, leaves no flow there.
 // A deleted service counts too, while clients still dial it.
-import { computed, effect, signal } from "@preact/signals";
+import { computed } from "@preact/signals";
 import type { LogEvent } from "./api-common";
 import type { EmptyService } from "./api-traffic";
 import { whyNoBackend, type Answer } from "./api-why";
-import { outages, timeline, traffic } from "./data";
+import { timeline, traffic } from "./data";
 import { deed } from "./events";
+import { forever, watchAll } from "./query";
 import { isForeign, limit } from "./reader";
+import { openOutages } from "./report";
 import { full, when } from "./text";
 import { Remedy } from "./undo";
 
 /** mostAsked is about how many services the page asks the log: those that changed last. */
 const mostAsked = 8;
 
-const answers = signal(new Map<string, Answer | null>()); // null: the question has failed
-const keyOf = (s: EmptyService) => `${s.name} ${s.revision}`;
+const keyOf = (s: EmptyService) => ["service", s.name, s.revision];
 const listed = () => traffic.value?.emptyServices.slice(0, mostAsked) ?? [];
 
-let asking = false;
-
-export function startAskingAboutServices(): void {
-  effect(() => void ask(listed(), traffic.value?.revision ?? 0));
-}
-
-async function ask(services: EmptyService[], revision: number): Promise<void> {
-  if (asking || !services.length) return;
-  asking = true;
-  const wanted = new Set(services.map(keyOf));
-  for (const s of services.filter((s) => !isForeign(s.name) && !answers.peek().get(keyOf(s)))) {
-    const answer = await whyNoBackend(s, revision).catch(() => null);
-    answers.value = new Map([...answers.peek()].filter(([key]) => wanted.has(key))).set(keyOf(s), answer);
-  }
-  asking = false;
-  const newest = traffic.peek();
-  if (newest && newest.revision !== revision) void ask(listed(), newest.revision);
-}
+const resultFor = watchAll<Answer>(() => {
+  const revision = traffic.value?.revision ?? 0;
+  const own = listed().filter((s) => !isForeign(s.name));
+  return own.map((s) => ({ key: keyOf(s), fetch: (signal) => whyNoBackend(s, revision, signal), isFinal: forever, pace: "slow", background: true }));
+});
+const answerOf = (s: EmptyService) => resultFor(keyOf(s)).value;
 
 /** lossOf returns the event that deleted a service or took its last backend, if the log knows it. */
 function lossOf(s: EmptyService): LogEvent | undefined {
-  const flip = answers.value.get(keyOf(s))?.flip;
+  const flip = answerOf(s)?.flip;
   return isDeleted(s) || (flip?.reason === "no-backend" && flip.before !== "absent") ? flip?.event : undefined;
 }
 
-const isDeleted = (s: EmptyService) => answers.value.get(keyOf(s))?.flip?.reason === "no-service";
+const isDeleted = (s: EmptyService) => answerOf(s)?.flip?.reason === "no-service";
 
 /** losses are the events that deleted a service or took its last backend. */
 export const losses = computed<LogEvent[]>(() => listed().flatMap((s) => lossOf(s) ?? []));
 
 function since(s: EmptyService): string {
   if (isForeign(s.name)) return "It belongs to another namespace. Ask its owner.";
-  const [event, answer] = [lossOf(s), answers.value.get(keyOf(s))];
+  const [event, answer] = [lossOf(s), answerOf(s)];
   if (event) return `Since ${when(event.time)}, when ${deed(event)}. ${answer!.explanation}`;
   if (answer?.flip?.reason === "no-backend") return `It has had none since it was created at ${when(answer.flip.time)}.`;
-  return answer === undefined ? "The cause is not known yet: asking the log …" : "The cause is not known.";
+  const { status, error } = resultFor(keyOf(s));
+  return status === "loading" ? "The cause is not known yet: asking the log …" : `The cause is not known. ${error?.message ?? ""}`;
 }
 
-const revertOf = (s: EmptyService) => answers.value.get(keyOf(s))?.flip?.revert ?? "";
+const revertOf = (s: EmptyService) => answerOf(s)?.flip?.revert ?? "";
 
-const isDialled = (s: EmptyService) => outages.value.some((o) => o.open && o.links.some((l) => l.to === `service ${s.name}`));
+const isDialled = (s: EmptyService) => openOutages.value.some((o) => o.links.some((l) => l.to === `service ${s.name}`));
 const isRecent = (s: EmptyService) => (lossOf(s)?.time ?? 0) > (timeline.value?.from ?? Infinity);
 
 /** ServiceCards shows the services that were deleted or lost their last backend in the time of the slider, unless an outage has them. */

@@ -87,13 +87,13 @@ export function chosen(): View {
   return view.peek();
 }
 
-/** show changes the view. If step is true, the browser's Back button returns to the old view. */
-export function show(change: Partial<View>, step = false): void {
+/** show changes the view. The browser's Back button returns to the old one, unless the change only continues a drag or a word. */
+export function show(change: Partial<View>, continues = false): void {
   const next = { ...view.value, ...change };
   const address = write(next);
   if (address === write(view.value)) return;
-  if (step) history.pushState(null, "", address);
-  else history.replaceState(null, "", address);
+  if (continues) history.replaceState(null, "", address);
+  else history.pushState(null, "", address);
   view.value = next;
 }
 

@@ -1,10 +1,12 @@
 // The table of the flows of all nodes, in the time that the map shows.
-import { computed } from "@preact/signals";
-import { useEffect, useRef, useState } from "preact/hooks";
+import { useLayoutEffect, useState } from "preact/hooks";
 import { getFlows, type Flow, type FlowEnd, type FlowFilter, type Flows } from "./api-flows";
 import { Covered, SilentNodes } from "./coverage";
-import { period, picture, traffic } from "./data";
+import { period } from "./data";
+import { Freshness } from "./freshness";
 import { namespaceOf } from "./namespace";
+import { picture } from "./picture";
+import { isSettled, watch } from "./query";
 import { isForeign } from "./reader";
 import { noFilters, nothing, show, view, type Filters } from "./state";
 import { bytes, clock, count, when } from "./text";
@@ -12,45 +14,32 @@ import { bytes, clock, count, when } from "./text";
 const mostRows = 200;
 const verdicts = ["forwarded", "dropped", "audit"];
 
-/** filter joins the typed filters and the selection on the map. It is JSON, so that it changes only if a value does. */
-const filter = computed(() => {
-  const v = view.value;
+const flows = watch<Flows>(() => {
+  const [v, p] = [view.value, period()];
+  if (!v.table) return null;
   const isWithin = v.from || namespaceOf(v.party) === v.ns; // then flows of a Service's address count too, which have no pod there
-  const f: FlowFilter = { ...v.filters, from: v.from, to: v.to, party: v.party, ns: isWithin ? "" : v.ns };
-  return JSON.stringify(f);
+  const filter: FlowFilter = { ...v.filters, from: v.from, to: v.to, party: v.party, ns: isWithin ? "" : v.ns };
+  return {
+    key: ["flows", p, filter],
+    fetch: (signal) => getFlows(p, filter, mostRows, signal),
+    isFinal: (f, asked) => isSettled(v.at, asked) && f.coverage.silent.length === 0,
+    pace: "slow",
+    delay: 200,
+    subject: "flows",
+  };
 });
 
 export function Table() {
-  const [answer, setAnswer] = useState<Flows | null>(null);
-  const [error, setError] = useState("");
-  const [busy, setBusy] = useState(false);
-  const [refreshes, setRefreshes] = useState(0);
-  const pointed = useRef(false); // rows must not move away under the pointer
-  const v = view.value;
-  useEffect(() => {
-    if (!v.at && !busy && !pointed.current) setRefreshes(refreshes + 1);
-  }, [traffic.value]);
-  useEffect(() => {
-    const ending = new AbortController();
-    const wait = setTimeout(async () => {
-      try {
-        setAnswer(await getFlows(period(), JSON.parse(filter.value) as FlowFilter, mostRows, ending.signal));
-        setError("");
-      } catch (e) {
-        if (ending.signal.aborted) return;
-        setError((e as Error).message);
-        setAnswer(null);
-      }
-      setBusy(false);
-    }, 200);
-    setBusy(true);
-    return () => {
-      clearTimeout(wait);
-      ending.abort();
-    };
-  }, [filter.value, v.at, v.range, refreshes]);
+  const [v, newest] = [view.value, flows.value];
+  // Rows must not move away under the pointer.
+  const [held, hold] = useState<typeof newest>();
+  useLayoutEffect(() => hold(undefined), [newest.status]);
+  const answer = (held ?? newest).value;
 
-  const set = (key: keyof Filters) => (e: { currentTarget: { value: string } }) => show({ filters: { ...view.value.filters, [key]: e.currentTarget.value } });
+  const set = (key: keyof Filters) => (e: { currentTarget: { value: string } }) => {
+    const { filters } = view.value;
+    show({ filters: { ...filters, [key]: e.currentTarget.value } }, filters[key] !== "");
+  };
   const field = (key: keyof Filters, title: string, list?: string) => (
     <input name={key} type="search" aria-label={title} placeholder={title} list={list} value={v.filters[key]} onInput={set(key)} />
   );
@@ -58,7 +47,7 @@ export function Table() {
   return (
     <section id="flows" aria-label="Flows">
       <div class="filters">
-        {selection && <button class="btn" aria-pressed="true" title="Show the flows of all" onClick={() => show(nothing, true)}>{selection} ✕</button>}
+        {selection && <button class="btn" aria-pressed="true" title="Show the flows of all" onClick={() => show(nothing)}>{selection} ✕</button>}
         {field("node", "Node", "nodes")}
         {field("source", "Source", "parties")}
         {field("destination", "Destination", "parties")}
@@ -73,10 +62,10 @@ export function Table() {
         <datalist id="nodes">{answer?.coverage.nodes.map((n) => <option key={n.node} value={n.node} />)}</datalist>
         <datalist id="parties">{picture.value?.spots.map((s) => <option key={s.name} value={s.name} />)}</datalist>
       </div>
-      {error && <p class="note" role="alert">{error}</p>}
+      {held && held.time !== newest.time ? <p class="freshness">Paused under the pointer since {when(held.time)}</p> : <Freshness of={[newest]} />}
       {answer && <SilentNodes nodes={answer.coverage.silent} />}
-      <div class="scroll" onPointerEnter={() => (pointed.current = true)} onPointerLeave={() => (pointed.current = false)}>
-        <table aria-busy={busy}>
+      <div class="scroll" tabIndex={0} onPointerEnter={() => hold(newest)} onPointerLeave={() => hold(undefined)}>
+        <table>
           <thead>
             <tr>{["Time", "Node", "Source", "Destination", "Port", "Verdict", "Reason", "Request or name", "Count", "Sent", "Received"].map((title) => <th key={title}>{title}</th>)}</tr>
           </thead>
@@ -104,7 +93,7 @@ function Size({ of }: { of?: number }) {
 }
 
 function Row({ flow: f }: { flow: Flow }) {
-  const explain = () => show({ ...nothing, from: f.from.party, to: f.to.party, port: f.port }, true);
+  const explain = () => show({ ...nothing, from: f.from.party, to: f.to.party, port: f.port });
   const reason = f.stalls ? `${count(f.stalls)} stalled` : f.reason;
   const subject = f.subject || (f.dialled && `service ${f.dialled}`);
   return (

@@ -1,30 +1,32 @@
 import { useLayoutEffect, useRef, useState } from "preact/hooks";
 import type { Timeline } from "./api-traffic";
-import { blamed, changes } from "./causes";
-import { now, timeline, traffic } from "./data";
+import { blamed, changes, momentOf } from "./causes";
+import { now, timeline, timelineResult, traffic } from "./data";
 import { isPolicy } from "./events";
+import { Freshness } from "./freshness";
 import { Marks, marksOf, type Mark } from "./marks";
+import { history, knownOutages } from "./report";
 import { ranges, show, view } from "./state";
 import { clock, day, full, long } from "./text";
 
-/** stops returns the times at which users changed something, and at which connections broke. */
+/** stops returns the moments that show the changes of users, and the outages. */
 const stops = (): number[] => [
-  ...changes.value.filter((c) => !c.reported || blamed.value.has(c.revision)).map((c) => c.time),
-  ...(timeline.value?.breaks.map((b) => b.since) ?? []),
+  ...changes.value.filter((c) => !c.reported || blamed.value.has(c.revision)).map(momentOf),
+  ...knownOutages.value.map((o) => Math.ceil(o.failing)),
 ];
 
 /** span returns the beginning and end of the slider, in ms. */
-export function span(): [number, number] {
+function span(): [number, number] {
   const t = timeline.value;
   const end = view.value.end || t?.to || now();
   return [end - view.value.range * 1000, end];
 }
 
 /** move selects a moment. At the right end of the slider it selects "now", which is then updated automatically. */
-export function move(to: number): void {
+export function move(to: number, continues = false): void {
   const [from, end] = span();
   const near = (end - from) / 400;
-  show({ at: !view.value.end && to > end - near ? 0 : Math.round(Math.max(from, Math.min(end, to))) });
+  show({ at: !view.value.end && to > end - near ? 0 : Math.round(Math.max(from, Math.min(end, to))) }, continues);
 }
 
 /** step selects the next change or failure before or after the current moment. */
@@ -32,7 +34,7 @@ export function step(direction: 1 | -1): void {
   const here = view.value.at || span()[1];
   const marks = stops().sort((a, b) => a - b);
   const next = direction > 0 ? marks.find((m) => m > here + 1) : marks.filter((m) => m < here - 1).at(-1);
-  if (next) move(next);
+  if (next) show({ at: next });
   else if (direction > 0) show({ at: view.value.end });
 }
 
@@ -45,6 +47,7 @@ export function setRange(seconds: number): void {
 
 export function Slider() {
   const frame = useRef<HTMLDivElement>(null);
+  const grip = useRef(0);
   const [[w, h], setSize] = useState([0, 0]);
   useLayoutEffect(() => {
     const el = frame.current!;
@@ -61,11 +64,16 @@ export function Slider() {
   const marks = marksOf(changes.value.filter((c) => c.time > from && c.time <= end), x);
 
   const drag = (e: PointerEvent) => {
-    if (e.type === "pointerdown") frame.current!.setPointerCapture(e.pointerId);
-    else if (!frame.current!.hasPointerCapture(e.pointerId)) return;
+    const continues = e.type !== "pointerdown";
+    if (!continues) {
+      frame.current!.setPointerCapture(e.pointerId);
+      grip.current = e.clientX;
+    } else if (!frame.current!.hasPointerCapture(e.pointerId) || Math.abs(e.clientX - grip.current) < 3) return; // a click is no drag
     const px = e.clientX - frame.current!.getBoundingClientRect().left;
-    const mark = [...marks.map((m) => m.lead.time), ...(t?.breaks.map((b) => b.since) ?? [])].find((m) => Math.abs(x(m) - px) < 4);
-    move(mark ?? from + ((px - left) / plot) * (end - from));
+    const clicked = (e.target as Element).closest<SVGElement>(".mark")?.dataset.revision;
+    const mark = marks.find((m) => String(m.lead.revision) === clicked) ?? marks.find((m) => Math.abs(m.x - px) < 6);
+    if (mark) show({ at: momentOf(mark.lead) }, continues);
+    else move(from + ((px - left) / plot) * (end - from), continues);
   };
 
   return (
@@ -96,6 +104,7 @@ export function Slider() {
       >
         {t && w > 0 && <Bars t={t} marks={marks} w={w} h={h} left={left} x={x} at={at || end} from={from} end={end} />}
       </div>
+      <Freshness of={[timelineResult.value, history.value]} />
       <div class="ranges" role="group" aria-label="Length of time">
         {ranges.map(([r, name]) => (
           <button key={r} aria-pressed={r === range} onClick={() => setRange(r)}>

@@ -1,8 +1,8 @@
 // What the lines of the map have carried: the top talkers, the traffic between zones, and stalls.
 import type { JSX } from "preact";
 import type { Way } from "./api-traffic";
+import { LineRow } from "./buttons";
 import type { Line } from "./model";
-import { nothing, show } from "./state";
 import { bytes, count, firstFew, when } from "./text";
 
 const mostRows = 10;
@@ -15,18 +15,6 @@ interface Lines {
 const sum = (ways: Way[], of: (w: Way) => number | undefined): number => ways.reduce((total, w) => total + (of(w) ?? 0), 0);
 const stallsText = (n: number): string => `${count(n)} ${n === 1 ? "connection" : "connections"} stalled`;
 
-function Row({ line, port, value, note }: { line: Line; port: string; value: string; note: string }): JSX.Element {
-  return (
-    <li>
-      <button onClick={() => show({ ...nothing, from: line.from, to: line.to, port }, true)}>
-        <span class="n">{line.from} → {line.to}</span>
-        <span class="r">{value}</span>
-        <small>{note}</small>
-      </button>
-    </li>
-  );
-}
-
 /** Stalls lists the lines on which transfers have stalled, the newest first. */
 export function Stalls({ lines, period }: Lines): JSX.Element | null {
   const all = lines.flatMap((line) => line.ways.filter((w) => w.stalls > 0).map((way) => ({ line, way })));
@@ -37,7 +25,7 @@ export function Stalls({ lines, period }: Lines): JSX.Element | null {
       <h2 id="stalls">Stalled transfers <small>in {period}</small></h2>
       <ul class="rows">
         {all.slice(0, mostRows).map(({ line, way }) => (
-          <Row key={`${line.id} ${way.port}`} line={line} port={way.port} value={count(way.stalls)} note={`${way.port}: last at ${when(way.stalledAt)}`} />
+          <LineRow key={`${line.id} ${way.port}`} line={line} port={way.port} value={count(way.stalls)} note={`${way.port}: last at ${when(way.stalledAt)}`} />
         ))}
       </ul>
     </>
@@ -55,7 +43,7 @@ export function TopTalkers({ lines, period }: Lines): JSX.Element | null {
       <h2 id="talkers">Top talkers <small>in {period}</small></h2>
       <ul class="rows">
         {all.slice(0, mostRows).map(({ line, sent, received }) => (
-          <Row key={line.id} line={line} port="" value={bytes(sent + received)} note={`sent ${bytes(sent)}, received ${bytes(received)}`} />
+          <LineRow key={line.id} line={line} value={bytes(sent + received)} note={`sent ${bytes(sent)}, received ${bytes(received)}`} />
         ))}
       </ul>
     </>

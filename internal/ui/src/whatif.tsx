@@ -1,21 +1,12 @@
-import { signal } from "@preact/signals";
-import { useEffect, useState } from "preact/hooks";
-import { apply, replay, type Change, type Group, type Verdicts } from "./api-policy";
+import type { Group, Verdicts } from "./api-policy";
+import { Apply } from "./apply";
 import { Close, Command } from "./buttons";
 import { Covered, Doubts, SilentNodes } from "./coverage";
-import { moment, namespace, picture, supposed } from "./data";
-import { limit } from "./reader";
-import { nothing, show, view } from "./state";
-import { span } from "./timeline";
+import { namespace } from "./data";
+import { Freshness } from "./freshness";
+import { refused, tested, text } from "./proposal";
+import { limit, mayChange } from "./reader";
 import { count, full } from "./text";
-
-const text = signal("");
-
-/** suppose opens "What if" with this policy. */
-export function suppose(yaml: string): void {
-  text.value = yaml;
-  show({ ...nothing, whatIf: true }, true);
-}
 
 const example = (ns: string) => `apiVersion: cilium.io/v2
 kind: CiliumNetworkPolicy
@@ -33,60 +24,28 @@ spec:
 `;
 
 export function WhatIf() {
-  const [answer, setAnswer] = useState<Verdicts | null>(null);
-  const [error, setError] = useState("");
-  const [busy, setBusy] = useState(false);
   const manifest = text.value;
   const blank = example(namespace.value || limit.value?.namespaces[0] || "shop");
-  const { range, end } = view.value;
-  useEffect(() => {
-    if (!manifest.trim()) return;
-    const ending = new AbortController();
-    setBusy(true);
-    const wait = setTimeout(async () => {
-      try {
-        const got = await replay(manifest, new Date(span()[0]).toISOString(), moment(end), ending.signal);
-        setAnswer(got);
-        setError("");
-        supposed.value = lines(got);
-      } catch (e) {
-        if (ending.signal.aborted) return;
-        setError((e as Error).message);
-        supposed.value = null;
-      }
-      setBusy(false);
-    }, 350);
-    return () => {
-      clearTimeout(wait);
-      ending.abort();
-    };
-  }, [manifest, range, end]);
-  useEffect(() => () => void (supposed.value = null), []);
-
-  const shown = manifest.trim() && !error ? answer : null;
+  const { value, status } = tested.value;
   return (
     <>
       <div class="top"><span class="chip pass">What if</span><Close /></div>
       <h1>What if this were the policy?</h1>
       <p>As you type, it is tested with the recorded flows of all nodes. This does not apply the policy.</p>
       <textarea aria-label="Policy" spellcheck={false} placeholder={blank} value={manifest} onInput={(e) => (text.value = e.currentTarget.value)} />
-      <section class={`result ${busy ? "busy" : ""}`} aria-label="Result" aria-busy={busy}>
-        {!manifest.trim() ? (
-          <div class="acts"><button class="btn" onClick={() => (text.value = blank)}>Begin with an example</button></div>
-        ) : error ? (
-          <p class="note">{error}</p>
-        ) : shown ? (
-          <Result v={shown} />
-        ) : (
-          <h2>Testing …</h2>
-        )}
+      <section class="result" aria-label="Result" tabIndex={0}>
+        {manifest.trim() ? <Freshness of={[tested.value]} /> : <div class="acts"><button class="btn" onClick={() => (text.value = blank)}>Begin with an example</button></div>}
+        {value && <Result v={value} />}
       </section>
-      {manifest.trim() && !error && <Apply key={manifest} manifest={manifest} tested={busy ? null : shown} />}
+      {manifest.trim() && mayChange.value && status !== "failed" && <Apply key={manifest} manifest={manifest} warning={warning(status === "current" ? value : undefined)} />}
     </>
   );
 }
 
-const refused = (v: Verdicts) => v.groups.filter((g) => g.is !== "allowed");
+function warning(v?: Verdicts): string {
+  const falls = v ? refused(v).length : 0;
+  return (falls ? `, and refuse ${falls} that are allowed now` : "") + (v && certain(v) ? "" : ", although the test is incomplete");
+}
 
 const incomplete = (v: Verdicts) => v.coverage.incomplete || v.doubts.length > 0;
 
@@ -124,42 +83,6 @@ function Result({ v }: { v: Verdicts }) {
   );
 }
 
-/** Apply has a button that applies the policy, if the page may do that. The user must confirm it. */
-function Apply({ manifest, tested }: { manifest: string; tested: Verdicts | null }) {
-  const [would, setWould] = useState<Change[] | null>(null);
-  const [sure, setSure] = useState(false);
-  const [done, setDone] = useState("");
-  useEffect(() => {
-    const ending = new AbortController();
-    const wait = setTimeout(() => void apply(manifest, true, ending.signal).then(setWould, () => setWould(null)), 350);
-    return () => {
-      clearTimeout(wait);
-      ending.abort();
-    };
-  }, []);
-  const put = async () => {
-    setSure(false);
-    try {
-      const last = Math.max(...(await apply(manifest, false))!.map((c) => c.revision));
-      setDone(`✓ In force since revision ${last}.`);
-    } catch (e) {
-      setDone((e as Error).message);
-    }
-  };
-  if (done) return <p class={done.startsWith("✓") ? "good" : "note"} role="status">{done}</p>;
-  const changes = would?.filter((c) => c.action !== "unchanged") ?? [];
-  if (!changes.length) return null;
-  const what = changes.map((c) => `${c.action === "created" ? "create" : "change"} ${c.name}`).join(", ");
-  const falls = tested ? refused(tested).length : 0;
-  if (!sure) return <div class="acts"><button class="btn" onClick={() => setSure(true)}>Apply …</button></div>;
-  return (
-    <div class="acts">
-      <button class="btn primary" onClick={() => void put()}>Apply now: {what}{falls > 0 && `, and refuse ${falls} that are allowed now`}{!(tested && certain(tested)) && ", although the test is incomplete"}</button>
-      <button class="btn" onClick={() => setSure(false)}>Not yet</button>
-    </div>
-  );
-}
-
 function Groups({ title, groups, bad = false }: { title: string; groups: Group[]; bad?: boolean }) {
   if (!groups.length) return null;
   return (
@@ -179,10 +102,4 @@ function Groups({ title, groups, bad = false }: { title: string; groups: Group[]
       </ul>
     </>
   );
-}
-
-/** lines returns the lines of the map whose verdict would or might change. Of several ports, the worst result counts. */
-function lines(v: Verdicts): NonNullable<typeof supposed.value> {
-  const of = (groups: Group[], is: "allowed" | "denied" | "undecided") => groups.map((g) => [`${g.from} ${g.to}`, is] as const);
-  return new Map([...of(v.groups, "allowed"), ...of(v.undecided, "undecided"), ...of(refused(v), "denied")].filter(([id]) => picture.value?.byId.has(id)));
 }

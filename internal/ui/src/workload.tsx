@@ -1,17 +1,22 @@
 // The panel of one box of the map: its connections and, for a workload, its labels and policies.
-import { useEffect, useState } from "preact/hooks";
+import { useState } from "preact/hooks";
 import type { Source } from "./api-common";
 import { getWorkload, type Pods } from "./api-workload";
 import { Close, Command, Name, ShowFlows } from "./buttons";
 import { Clients, Paths, PathsButton } from "./clients";
 import { Code, difference } from "./code";
-import { namespace, picture, seconds, traffic } from "./data";
+import { namespace, seconds, traffic, trafficResult } from "./data";
+import { Freshness } from "./freshness";
 import type { Line, Spot } from "./model";
 import { namespaceOf } from "./namespace";
+import { picture } from "./picture";
+import { suppose } from "./proposal";
+import { watch } from "./query";
+import { selectedWorkload } from "./reach";
 import { isForeign } from "./reader";
+import { report } from "./report";
 import { nothing, show } from "./state";
 import { count, firstFew, full, long } from "./text";
-import { suppose } from "./whatif";
 
 export function SpotPanel({ spot }: { spot: Spot }) {
   const lines = picture.value!.lines;
@@ -27,11 +32,12 @@ export function SpotPanel({ spot }: { spot: Spot }) {
     <>
       <div class="top"><small>{spot.gone ? "not there at this moment" : kinds[spot.kind]}</small><Close /></div>
       <h1><Name of={spot.name} /></h1>
+      <Freshness of={[trafficResult.value, report.value]} />
       {foreign && <p>It belongs to another namespace. You see only its name, and its connections with yours.</p>}
       {!foreign && isPeer && <p>Only its connections with {ns} are shown.</p>}
       <div class="acts"><ShowFlows />{hasDetails && <PathsButton />}</div>
       {hasDetails && <Paths name={spot.name} />}
-      {hasDetails && <Details key={spot.name} name={spot.name} />}
+      {hasDetails && <Details key={spot.name} />}
       <Lines title="Called by" lines={callers} other="from" />
       <Lines title="Calls" lines={calls} other="to" />
       {callers.length + calls.length === 0 && <><h2>Connections</h2><p>It had none in the {long(seconds() * 1000)} before this moment.</p></>}
@@ -55,7 +61,7 @@ function Lines({ title, lines, other }: { title: string; lines: Line[]; other: "
       <ul class="rows">
         {worstFirst.slice(0, 60).map((l) => (
           <li key={l.id}>
-            <button onClick={() => show({ ...nothing, from: l.from, to: l.to }, true)}>
+            <button onClick={() => show({ ...nothing, from: l.from, to: l.to })}>
               <span class="n">{l[other]}</span>
               <span class={`r ${l.standing}`}>{l.standing === "ok" ? count(l.count) : l.standing === "over" ? "no longer refused" : `✕ ${l.standing}`}</span>
             </button>
@@ -66,25 +72,21 @@ function Lines({ title, lines, other }: { title: string; lines: Line[]; other: "
   );
 }
 
-/** Details shows labels and policies at the revision of the map. The last answer stays, dimmed, while the slider moves. */
-function Details({ name }: { name: string }) {
-  const { past, revision } = traffic.value!;
-  const at = past ? String(revision) : "";
-  const [answer, setAnswer] = useState<{ at: string; groups?: Pods[]; error?: string }>();
-  useEffect(() => {
-    const ending = new AbortController();
-    getWorkload(name, at, ending.signal).then(
-      (groups) => setAnswer({ at, groups }),
-      (e: Error) => ending.signal.aborted || setAnswer({ at, error: e.message }),
-    );
-    return () => ending.abort();
-  }, [at, traffic.value]);
-  const busy = answer?.at !== at;
+/** details has labels and policies at the revision of the map. */
+const details = watch<Pods[]>(() => {
+  const [name, t] = [selectedWorkload(), traffic.value];
+  if (!name || !t) return null;
+  const at = t.past ? String(t.revision) : "";
+  return { key: ["workload", name, at], fetch: (signal) => getWorkload(name, at, signal), isFinal: () => t.past, subject: name };
+});
+
+function Details() {
+  const groups = details.value.value;
   return (
-    <section id="workload" class={busy ? "busy" : ""} aria-busy={busy}>
-      {answer?.error && <p class="note">{answer.error}</p>}
-      {answer?.groups?.length === 0 && <><h2>Labels and policies</h2><p>It has no pods in this cluster at this moment.</p></>}
-      {answer?.groups?.map((pods, i, all) => <Group key={i} pods={pods} named={all.length > 1} />)}
+    <section id="workload">
+      {groups?.length === 0 && <><h2>Labels and policies</h2><p>It has no pods in this cluster at this moment.</p></>}
+      {groups?.map((pods, i, all) => <Group key={i} pods={pods} named={all.length > 1} />)}
+      <Freshness of={[details.value]} />
     </section>
   );
 }
@@ -102,14 +104,14 @@ function Group({ pods, named }: { pods: Pods; named: boolean }) {
         {labels.toSorted((a, b) => Number(isAdded(a)) - Number(isAdded(b))).map((l) => <li key={l} class={isAdded(l) ? "faint" : ""}>{l.replace(/^k8s:/, "")}</li>)}
       </ul>
       <h2>Policies that select it <small>{which}</small></h2>
-      {policies.map((p) => <Policy key={p.name} p={p} />)}
+      {policies.map((p) => <Policy key={p.name} p={p} revision={pods.revision} />)}
       {hidden > 0 && <p>{policies.length ? "And " : ""}{full(hidden)} cluster-wide {hidden === 1 ? "policy" : "policies"} that you may not see.</p>}
       {policies.length + hidden === 0 && <p>None.</p>}
     </>
   );
 }
 
-function Policy({ p }: { p: Source }) {
+function Policy({ p, revision }: { p: Source; revision: number }) {
   const [open, setOpen] = useState(false);
   return (
     <details class="policy" onToggle={(e) => setOpen(e.currentTarget.open)}>
@@ -118,7 +120,7 @@ function Policy({ p }: { p: Source }) {
       {open && p.yaml && (
         <>
           <Code lines={difference(p.yaml, p.yaml)} />
-          <div class="acts"><button class="btn" onClick={() => suppose(p.yaml)}>Try an edit in “What if”</button></div>
+          <div class="acts"><button class="btn" onClick={() => suppose(p.yaml, revision)}>Try an edit in “What if”</button></div>
         </>
       )}
     </details>
