@@ -56,7 +56,7 @@ func TestKubectlUIOfATeamLosesItsToken(t *testing.T) {
 
 	k.kubectl("-n", "shop", "delete", "serviceaccount", "dev")
 	b.showsEndedLogin()
-	plugin.prints("the login was not renewed: .*Unauthorized")
+	plugin.prints("the login was not renewed: .*Unauthorized") //nolint:misspell // the word of the API server
 }
 
 // A team reaches the web UI of the login's pod with the port-forward that `kubectl varve ui link` prints, until it

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"context"
 	"fmt"
 	"io"
 	"net"
@@ -10,15 +9,12 @@ import (
 	"net/netip"
 	"path/filepath"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"testing"
-	"time"
 
 	"github.com/varve-net/varve/api"
 	"github.com/varve-net/varve/cluster/trust"
 	"github.com/varve-net/varve/internal/testkit/testbin"
-	"github.com/varve-net/varve/internal/testkit/testcluster"
 )
 
 // marker is in the labels, rules, paths and authors of the namespace pay, and in a cluster-wide policy.
@@ -154,10 +150,7 @@ func openTeams(t *testing.T) *liveCluster {
 	}
 	w.applyAs(marker+"-admin", w.File("policy.yaml", clusterPolicy))
 	w.applyAs(marker+"-first", w.File("policy.yaml", fmt.Sprintf(payPolicy, "shop")))
-	w.Cleanup(w.talks.Wait)
-	for _, call := range [][2]string{{"shop/web", "shop/db"}, {"shop/web", "pay/api-0"}, {"pay/api-0", "shop/db"}} {
-		w.talks.Go(func() { w.talk(w.Context(), call[0], call[1], "8080", 300*time.Millisecond) })
-	}
+	w.startCalls([2]string{"shop/web", "shop/db"}, [2]string{"shop/web", "pay/api-0"}, [2]string{"pay/api-0", "shop/db"})
 	w.fetches("pay/job", "pay/api-0", "http://api/"+marker)
 	return w
 }
@@ -170,44 +163,12 @@ func (w *liveCluster) readerPage(user, namespaces string) (string, *leakCheck) {
 	w.Varve(n1, "certificate", "create", user, "--role", "reader", "--namespaces", namespaces, "-o", file)
 	credentials, err := trust.Open(file)
 	w.Must(err)
-	client, err := api.New(w.forward(n1), api.WithCredentials(credentials))
+	address := w.relayTo(n1.NS, netip.MustParseAddrPort(net.JoinHostPort(n1.Addr.String(), trust.Port)))
+	client, err := api.New(address, api.WithCredentials(credentials))
 	w.Must(err)
 	w.Cleanup(client.Close)
 	check := &leakCheck{t: w.TB, api: client.Proxy()}
 	return pageFor(w.TB, check), check
-}
-
-// forward returns an address on the test's loopback that leads to a node's API.
-func (w *liveCluster) forward(m *testcluster.Machine) string {
-	w.Helper()
-	listener, err := new(net.ListenConfig).Listen(w.Context(), "tcp", "127.0.0.1:0")
-	w.Must(err)
-	var copies sync.WaitGroup
-	relay := func(to, from net.Conn) {
-		defer context.AfterFunc(w.Context(), func() { _ = from.Close() })()
-		_, _ = io.Copy(to, from)
-		_ = to.Close()
-	}
-	copies.Go(func() {
-		for {
-			near, err := listener.Accept()
-			if err != nil {
-				return
-			}
-			far, err := m.NS.DialTCP(w.Context(), netip.MustParseAddrPort(net.JoinHostPort(m.Addr.String(), trust.Port)))
-			if err != nil {
-				_ = near.Close() // the page shows that the agent does not answer
-				continue
-			}
-			copies.Go(func() { relay(near, far) })
-			copies.Go(func() { relay(far, near) })
-		}
-	})
-	w.Cleanup(func() {
-		_ = listener.Close()
-		copies.Wait()
-	})
-	return listener.Addr().String()
 }
 
 // leakCheck fails the test if a response of the API has the marker, a foreign pod, or a workload that is no peer.
