@@ -32,7 +32,7 @@ conditions:
   tunnelProtocol: routingMode!=native
 
 # Keys of the ConfigMap, which are also flags, and the values that they stand for. Several values are set only
-# if the key is switched on.
+# if the key is switched on. configmap.go has the keys whose text differs from their values.
 settings:
   agent-not-ready-taint-key: agentNotReadyTaintKey
   auto-direct-node-routes: autoDirectNodeRoutes
@@ -111,6 +111,7 @@ settings:
   native-routing-cidr: ipv4NativeRoutingCIDR
   policy-audit-mode: policyAuditMode
   policy-cidr-match-mode: policyCIDRMatchMode
+  policy-deny-response: policyDenyResponse
   prometheus-serve-addr: prometheus.enabled=true prometheus.port
   routing-mode: routingMode
   sockops-enable: sockops.enabled
@@ -158,6 +159,7 @@ rules:
 - {values: [encryption.keyFile], to: encryption.ipsec.keyFile}
 - {values: [encryption.strictMode.egress.enabled, encryption.strictMode.ingress.enabled], to: encryption.strictMode.enabled, note: it holds in both directions}
 - {values: [policyCIDRMatchMode], else: "give nodes, pods or both"}
+- {values: [policyDenyResponse], note: "with icmp, varve also answers if an ingress policy denies the packet", else: give none or icmp}
 - {values: [policyEnforcementMode], map: {Default: default, Always: always, Never: never}}
 - {values: [cni.chainingMode], map: {portmap: none}, else: "varve follows other plugins as generic-veth or flannel; see docs/networking/cni-chaining.md"}
 - {values: [bpf.datapathMode], map: {netkit: veth, netkit-l2: veth, auto: veth}, note: "netkit becomes veth, since varve has no netkit"}
@@ -205,7 +207,7 @@ rules:
 - {values: [eni, azure, alibabacloud], feature: *pools}
 - {values: [ipam.operator.autoCreateCiliumPodIPPools], settings: [auto-create-cilium-pod-ip-pools], lacks: *pools}
 - {values: [gke, aksbyocni], feature: "varve has no presets for clouds; see the distributions in docs/start/kubernetes.md"}
-- {values: [vtep, externalWorkloads, highScaleIPcache], settings: [enable-vtep], feature: only machines that run varve take part in the tunnel}
+- {values: [vtep, externalWorkloads, highScaleIPcache], settings: [enable-vtep, enable-high-scale-ipcache], feature: only machines that run varve take part in the tunnel}
 - {values: [nat46x64Gateway], settings: [enable-nat46x64-gateway], feature: varve does not translate between IPv4 and IPv6}
 - {values: [authentication.mutual.spire], settings: [mesh-auth-mutual-enabled], usedBy: [authentication], feature: "workloads do not authenticate each other; use a service mesh"}
 - {values: [hubble.export.static, hubble.export.dynamic], settings: [hubble-export-file-path, hubble-flowlogs-config-path], feature: "flows are written to no file for other programs; use `varve observe --follow -o jsonpb`"}
@@ -235,7 +237,7 @@ rules:
 - {values: [egressMasqueradeInterfaces, enableMasqueradeRouteSource], settings: [egress-masquerade-interfaces, enable-masquerade-to-route-source], lacks: "masquerade is chosen by destination; see ipMasqAgent"}
 - {values: [nativeRoutingCIDRFromClusterPool], lacks: set ipv4NativeRoutingCIDR and ipv6NativeRoutingCIDR to the pools}
 - {values: [multicast], settings: [multicast-enabled], feature: pods get no multicast}
-- {values: [datapathPlugins], settings: [enable-datapath-plugins], feature: varve's datapath has no plugins}
+- {values: [datapathPlugins, customCalls], settings: [enable-datapath-plugins, enable-custom-calls], feature: varve's datapath has no plugins}
 - {values: [extraArgs], lacks: "it must be a list of flags"}
 - {values: [k8s.serviceProxyName], settings: [k8s-service-proxy-name], lacks: varve has no name as a proxy of Services}
 - {values: [k8sServiceHostRef.name, kubeConfigPath], settings: [k8s-kubeconfig-path], lacks: set k8sServiceHost and k8sServicePort}
@@ -262,10 +264,10 @@ rules:
 
 - {values: [image], tuning: "it is Cilium's image; set varve's"}
 - values: [operator, rollOutCiliumPods, crdWaitTimeout, synchronizeK8sNodes, identityManagementMode]
-  settings: [operator-*, "*-gc-interval", "*-gc-max-interval", remove-cilium-node-taints, set-cilium-*, skip-crd-creation, synchronize-k8s-nodes, unmanaged-pod-watcher-interval, pod-restart-selector, crd-wait-timeout, enable-metrics]
+  settings: [operator-*, "*-gc-interval", "*-gc-max-interval", remove-cilium-node-taints, set-cilium-*, skip-crd-creation, synchronize-k8s-nodes, pod-restart-selector, crd-wait-timeout, enable-metrics]
   tuning: varve has no operator
 - values: [envoy, proxy, standaloneDnsProxy, disableEnvoyVersionCheck, loadBalancer.l7, tls, dnsPolicyUnloadOnShutdown, dnsProxy.socketLingerTimeout, dnsProxy.maxDeferredConnectionDeletes, dnsProxy.preCache, dnsProxy.preAllocateIdentities, dnsProxy.enableTransparentMode]
-  settings: [envoy-*, proxy-*, http-*, external-envoy-proxy, disable-envoy-version-check, dnsproxy-*, tofqdns-*, "*standalone-dns-proxy*", "*policy-secrets-*", sidecar-istio-proxy-image, loadbalancer-l7-*]
+  settings: [envoy-*, proxy-*, http-*, external-envoy-proxy, disable-envoy-version-check, dnsproxy-*, dns-policy-unload-on-shutdown, tofqdns-*, "*standalone-dns-proxy*", "*policy-secrets-*", sidecar-istio-proxy-image, loadbalancer-l7-*]
   tuning: varve has its own proxies for DNS and HTTP
 - values:
   - hubble.relay
@@ -286,7 +288,7 @@ rules:
   - certgen
   - preferIpv6
   - monitor
-  settings: [hubble-*, enable-hubble-open-metrics, monitor-aggregation*, bpf-events-*, trace-sock, ip-tracing-option-type]
+  settings: [hubble-*, enable-hubble-open-metrics, monitor-aggregation*, bpf-events-*, trace-sock, ip-tracing-option-type, prefer-ipv6]
   tuning: varve records flows in its own way; see docs/operations/web-ui.md
 - values: [dashboards, prometheus.metrics, prometheus.controllerGroupMetrics, prometheus.serviceMonitor.trustCRDsExist, prometheus.serviceMonitor.jobLabel, nat]
   settings: [metrics, metrics-*, controller-group-metrics, nat-map-stats-*]
@@ -298,13 +300,13 @@ rules:
   settings: [etcd-config, kvstore*, identity-*, ces-*, enable-cilium-endpoint-slice, annotate-k8s-node, enable-well-known-identities, labels, node-labels, enable-remote-node-identity, "*cnp-status*", enable-k8s-endpoint-slice, auto-create-cilium-node-resource]
   tuning: varve keeps identities, endpoints and nodes in its log
 - values: [k8sClientRateLimit, k8sClientExponentialBackoff, apiRateLimit, k8s.requireIPv4PodCIDR, k8s.requireIPv6PodCIDR, k8sServiceHostRef, k8sServiceLookupConfigMapName, k8sServiceLookupNamespace, waitForKubeProxy, ipam.ciliumNodeUpdateRate, ipam.multiPoolPreAllocation, ipam.installUplinkRoutesForDelegatedIPAM, ipam.nodeSpec, ipam.operator.externalAPILimitBurstSize, ipam.operator.externalAPILimitQPS]
-  settings: [k8s-client-*, api-rate-limit, k8s-require-*, ipam-*]
+  settings: [k8s-client-*, api-rate-limit, k8s-require-*, ipam-*, limit-ipam-api-*, install-uplink-routes-for-delegated-ipam]
   tuning: one node follows Kubernetes for all
 - values: [bpf.policyMapMax, bpf.lbMapMax, bpf.natMax, bpf.neighMax, bpf.nodeMapMax, bpf.authMapMax, bpf.policyStatsMapMax, bpf.mapDynamicSizeRatio, bpf.preallocateMaps, bpf.distributedLRU, bpf.policyMapPressureMetricsThreshold, endpointLockdownOnMapOverflow, conntrackGCInterval, conntrackGCMaxInterval]
   settings: [bpf-*-max, bpf-map-dynamic-size-ratio, preallocate-bpf-maps, bpf-distributed-lru, bpf-policy-map-*, enable-endpoint-lockdown-on-policy-overflow]
   tuning: varve has other maps, and sizes them itself
-- values: [socketLB.enabled, socketLB.terminatePodConnections, socketLB.tracing, loadBalancer.acceleration, loadBalancer.dsrDispatch, loadBalancer.experimental, maglev.hashSeed, nodePort.range, nodePort.bindProtection, nodePort.autoProtectPortRange, nodePort.directRoutingDevice, nodePort.enableDynamicSourceLookup, nodePort.enableHealthCheckLoadBalancerIP, enableNoServiceEndpointsRoutable, bpf.disableExternalIPMitigation]
-  settings: [bpf-lb-sock*, bpf-lb-acceleration, bpf-lb-dsr-*, bpf-lb-maglev-hash-seed, node-port-*, enable-auto-protect-node-port-range, direct-routing-device, enable-health-check-loadbalancer-ip, enable-no-service-endpoints-routable, disable-external-ip-mitigation, enable-experimental-lb]
+- values: [socketLB.enabled, socketLB.terminatePodConnections, socketLB.tracing, loadBalancer.acceleration, loadBalancer.dsrDispatch, loadBalancer.experimental, loadBalancer.protocolDifferentiation, loadBalancer.reflectorWaitTime, maglev.hashSeed, nodePort.range, nodePort.bindProtection, nodePort.autoProtectPortRange, nodePort.directRoutingDevice, nodePort.enableDynamicSourceLookup, nodePort.enableHealthCheckLoadBalancerIP, enableNoServiceEndpointsRoutable, bpf.disableExternalIPMitigation]
+  settings: [bpf-lb-sock*, bpf-lb-acceleration, bpf-lb-dsr-*, bpf-lb-maglev-hash-seed, node-port-*, enable-auto-protect-node-port-range, direct-routing-device, enable-health-check-loadbalancer-ip, enable-no-service-endpoints-routable, disable-external-ip-mitigation, enable-experimental-lb, bpf-lb-proto-diff, lb-reflector-wait-time, enable-dynamic-source-lookup-nodeport]
   tuning: it tunes Cilium's load balancer
 - {settings: [bpf-ct-timeout-service-tcp-grace], tuning: each new connection gets its backend chosen again}
 - values: [l2announcements]
@@ -345,13 +347,13 @@ rules:
   settings: [bpf-conntrack-accounting, enable-host-legacy-routing, enable-bpf-tproxy, vlan-bpf-bypass, enable-tcx, enable-bpf-clock-probe, direct-routing-skip-unreachable, "*iptables*", enable-identity-mark, "*device-detection", enable-xt-socket-fallback, endpoint-policy-update-timeout, enable-endpoint-routes, enable-local-node-route, enable-l2-neigh-discovery, arping-refresh-period, "*pmtu*", tunnel-source-port-range]
   tuning: it tunes Cilium's datapath
 - values: [encryption.wireguard, encryption.ztunnel, encryption.mountPath, encryption.interface, encryption.ipsec.mountPath, encryption.ipsec.interface, encryption.ipsec.keyWatcher, encryption.ipsec.keyRotationDuration, encryption.ipsec.encryptedOverlay, encryption.strictMode.cidr, encryption.strictMode.allowRemoteNodeIdentities, encryption.strictMode.egress]
-  settings: [wireguard-*, ipsec-*, enable-ipsec-*, encrypt-interface, encryption-strict-*]
+  settings: [wireguard-*, ztunnel-*, ipsec-*, enable-ipsec-*, encrypt-interface, encryption-strict-*]
   tuning: varve encrypts in its own way; see docs/networking/ipsec.md
 - values: [healthChecking, endpointHealthChecking, healthPort, clusterHealthPort, healthCheckICMPFailureThreshold, connectivityProbeFrequencyRatio, startupProbe, livenessProbe, readinessProbe, keepDeprecatedProbes, terminationGracePeriodSeconds]
   settings: ["*health-checking", "*-health-port", health-check-icmp-failure-threshold, connectivity-probe-frequency-ratio]
   tuning: varve has its own probes and checks
 - values: [debug.verbose, debug.metricsSamplingInterval, pprof, logSystemLoad]
-  settings: [debug-verbose, pprof*, log-system-load, log-opt]
+  settings: [debug-verbose, pprof*, log-system-load]
   tuning: it is for debugging Cilium
 - values:
   - affinity.podAntiAffinity
@@ -389,5 +391,5 @@ rules:
   settings: [clean-cilium-*, cni-log-file, cni-uninstall, cni-chaining-target, cni-external-routing, write-cni-conf-when-ready, enable-route-mtu-for-cni-chaining, procfs, "*drift-checker", enable-dynamic-config]
   tuning: it is about how Cilium's pods run
 - values: [authentication]
-  settings: [mesh-auth-*, l2-*, "*bgp-*", "*gateway-api-*", ingress-*, enable-ingress-*, enforce-ingress-https, egress-gateway-*, lrp-*, vtep-*, datapath-plugins-*, eni-*, aws-*, ec2-*, azure-*, alibabacloud-*, "*-filter"]
+  settings: [mesh-auth-*, l2-*, "*bgp-*", "*gateway-api-*", ingress-*, enable-ingress-*, enforce-ingress-https, egress-gateway-*, lrp-*, vtep-*, datapath-plugins-*, eni-*, aws-*, ec2-*, update-ec2-adapter-limit-via-api, azure-*, alibabacloud-*, "*-filter"]
   tuning: it only tunes a feature that has a switch of its own

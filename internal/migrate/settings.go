@@ -301,12 +301,16 @@ func (s *settings) readValues(from Line, root *yaml.Node) {
 	}
 }
 
-func (s *settings) readValue(from Line, prefix string, key, n *yaml.Node) {
-	name := key.Value
-	if strings.Contains(name, ".") { // Helm does not take it for a path
-		name = strconv.Quote(name)
+// keyInPath quotes a key that has a dot, since Helm does not take such a key for a path.
+func keyInPath(key string) string {
+	if strings.Contains(key, ".") {
+		return strconv.Quote(key)
 	}
-	path := prefix + name
+	return key
+}
+
+func (s *settings) readValue(from Line, prefix string, key, n *yaml.Node) {
+	path := prefix + keyInPath(key.Value)
 	place := func(n *yaml.Node, subject string) Line {
 		return Line{Source: from.Source, Line: from.Line + n.Line, Subject: subject}
 	}
@@ -344,34 +348,4 @@ func (s *settings) isWhole(path string) bool {
 	hasVerdict := r.To != "" || r.Tuning != "" || r.Lacks != ""
 	belowFeature := r.Feature != "" && path != parent
 	return s.chart.owner(path) != "" || hasVerdict || belowFeature
-}
-
-// readSetting reads a key of the ConfigMap, which is also the name of a flag.
-func (s *settings) readSetting(place Line, key string, value any) {
-	targets := strings.Fields(s.known.Settings[key])
-	if len(targets) == 0 {
-		r, ok := s.known.forSetting(key)
-		if !ok {
-			s.problem(place.with(Unknown, notKnown))
-		} else {
-			s.entries = append(s.entries, entry{Line: r.judge(place, value), usedBy: r.UsedBy})
-		}
-		return
-	}
-	if len(targets) > 1 && variable.MatchString(text(value)) {
-		targets = []string{strings.Split(targets[0], "=")[0]} // the switch
-	}
-	if len(targets) > 1 && !isOn(value) {
-		s.problem(place.with(Tuning, switchedOff))
-		return
-	}
-	for _, target := range targets {
-		e := entry{Line: place, value: value}
-		var fixed string
-		e.path, fixed, _ = strings.Cut(target, "=")
-		if fixed != "" {
-			e.value = fixed
-		}
-		s.entries = append(s.entries, e)
-	}
 }
