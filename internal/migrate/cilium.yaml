@@ -160,6 +160,8 @@ rules:
 - {values: [encryption.strictMode.egress.enabled, encryption.strictMode.ingress.enabled], to: encryption.strictMode.enabled, note: it holds in both directions}
 - {values: [policyCIDRMatchMode], else: "give nodes, pods or both"}
 - {values: [policyDenyResponse], note: "with icmp, varve also answers if an ingress policy denies the packet", else: give none or icmp}
+- values: [ipMasqAgent.enabled]
+  note: without ipMasqAgent.config, varve reads the ConfigMap ip-masq-agent; if Cilium's chart has made that, it goes with Cilium
 - {values: [policyEnforcementMode], map: {Default: default, Always: always, Never: never}}
 - {values: [cni.chainingMode], map: {portmap: none}, else: "varve follows other plugins as generic-veth or flannel; see docs/networking/cni-chaining.md"}
 - {values: [bpf.datapathMode], map: {netkit: veth, netkit-l2: veth, auto: veth}, note: "netkit becomes veth, since varve has no netkit"}

@@ -9,6 +9,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/varve-net/varve/deploy/helm"
+	"github.com/varve-net/varve/internal/kubernetes"
 	"github.com/varve-net/varve/internal/x/input"
 )
 
@@ -44,7 +45,8 @@ func checkConfigMap(t *testing.T, data map[string]string, manifests ...input.Fil
 	if err != nil {
 		t.Fatal(err)
 	}
-	r, err := Check(Installation{Manifests: append(manifests, input.File{Name: "config", Text: text})}, helm.Files)
+	in := Installation{Manifests: append(manifests, input.File{Name: "config", Text: text}), Preview: kubernetes.Preview}
+	r, err := Check(in, helm.Files)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -273,21 +273,6 @@ func (t *translation) serveMetrics() {
 	}
 }
 
-// keepCIDRMeaning keeps deny rules and ipBlocks from matching nodes, unless they do so in Cilium.
-func (t *translation) keepCIDRMeaning() {
-	const path, mode = "policyCIDRMatchMode", "cilium"
-	modes := text(t.carried[path])
-	if !t.found || t.isUndecided(path) || strings.Contains(modes, "nodes") {
-		return
-	}
-	t.carried[path] = mode
-	if strings.Contains(modes, "pods") {
-		t.carried[path] = []any{"pods", mode}
-	}
-	t.lines = append(t.lines, Line{Source: impliedSource, Subject: path}.with(Carries,
-		"with the word "+mode+", so that no CIDR matches a node; without it, deny rules and ipBlocks do"))
-}
-
 // subtractHeaders turns Cilium's MTU, which is that of the underlay, into varve's, which is that of pods.
 func (t *translation) subtractHeaders() {
 	const path = "MTU"
