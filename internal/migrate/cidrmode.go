@@ -14,7 +14,8 @@ func (t *translation) keepCIDRMeaning() {
 	modes := text(t.carried[path])
 	matchesPods := strings.Contains(modes, "pods")
 	if matchesPods {
-		t.add(t.lines[t.causes[path][0]].with(Lacks, "with pods, only an ipBlock matches pods in varve, and no CIDR of Cilium's kinds does; "+
+		cause := t.lines[t.causes[path][0]]
+		t.add(cause.with(Lacks, "with pods, only an ipBlock matches pods in varve, and no CIDR of Cilium's kinds does; "+
 			"if such a CIDR contains pods, select them with toEndpoints or fromEndpoints"), ciliumCIDRFields)
 	}
 	line := Line{Source: impliedSource, Subject: path}
