@@ -231,10 +231,12 @@ func freePool(ipv6 bool, used []netip.Prefix) string {
 func (c Config) overlapFinding(overlapped []netip.Prefix, claims []claim, machine othernet.Machine, used []netip.Prefix) Finding {
 	f := Finding{Severity: Fault, Breaks: "one of the two would lose its traffic, and the agent does not start", refuses: true}
 	network := "another network"
+	// The survey recognises Cilium's routes. So beside Cilium, a route without an owner belongs to somebody else.
+	hasCilium := slices.ContainsFunc(machine.Networks, func(p *othernet.Presence) bool { return p.Network == othernet.Cilium })
 	var names []string
 	for _, found := range claims {
 		names = append(names, found.what)
-		if found.owner == nil && found.command != "" {
+		if found.owner == nil && found.command != "" && !hasCilium {
 			f.Commands = append(f.Commands, found.command)
 		}
 	}

@@ -84,11 +84,12 @@ func (s *survey) findDevicesAndRoutes(ctx context.Context) error {
 		s.Addresses[i].Owner = owners[a.Device]
 		s.addToDevice(owners[a.Device], a.Device, netip.PrefixFrom(a.Addr, a.BitLen()))
 	}
+	ciliumCIDRs := s.ciliumPodCIDRs()
 	for i, r := range s.Routes {
 		s.Routes[i].Owner = owners[r.Device]
 		s.addToDevice(owners[r.Device], r.Device, r.To)
 		if owners[r.Device] == nil {
-			s.Routes[i].Owner = s.findOwner(r)
+			s.Routes[i].Owner = s.findOwner(r, ciliumCIDRs)
 		}
 	}
 	return nil
@@ -164,7 +165,8 @@ func (s *survey) addToDevice(n *Network, device string, cidr netip.Prefix) {
 }
 
 // findOwner notes a route through an interface of the host, or through none, if a network has made it.
-func (s *survey) findOwner(r Route) *Network {
+// ciliumCIDRs are the pod CIDRs that Cilium had on this node.
+func (s *survey) findOwner(r Route, ciliumCIDRs []netip.Prefix) *Network {
 	o := Object{Kind: RouteKind, Name: "routes", Covers: []netip.Prefix{r.To}}
 	isRouted := func(cidr netip.Prefix) bool { return slices.ContainsFunc(s.Routed, cidr.Overlaps) }
 	isBlock := r.Type == unix.RTN_BLACKHOLE || r.To.Bits() == r.To.Addr().BitLen()-calicoBlockBits
@@ -173,6 +175,10 @@ func (s *survey) findOwner(r Route) *Network {
 		o.Commands = []string{fmt.Sprint(ip(r.To.Addr()), " route flush proto ", calicoProtocol)}
 		s.add(Calico, o)
 		return Calico
+	case isCiliumNodeRoute(r, ciliumCIDRs):
+		o.Commands = []string{fmt.Sprintf("%s route del %s proto kernel", ip(r.To.Addr()), r)}
+		s.add(Cilium, o)
+		return Cilium
 	case r.Protocol == unix.RTPROT_BIRD && s.found[Calico] != nil:
 		if isBlock && !isRouted(r.To) {
 			o.Commands = []string{"ip route del " + r.String()}
