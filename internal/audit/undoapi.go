@@ -11,6 +11,7 @@ import (
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/audit/trial"
+	"github.com/varve-net/varve/internal/kit/api/apierr"
 	"github.com/varve-net/varve/internal/kit/api/states"
 	"github.com/varve-net/varve/internal/restore"
 	"github.com/varve-net/varve/log"
@@ -34,6 +35,7 @@ type undoing struct {
 	plan  *varvev1.UndoPlan
 	// namespaces are those in which something changes.
 	namespaces map[string]bool
+	reverted   []string // the streams of plan.Revert
 }
 
 // Plan implements UndoService.
@@ -44,16 +46,37 @@ func (s *UndoService) Plan(
 	if err != nil {
 		return nil, err
 	}
-	plan, err := s.plan(ctx, s.View(), revisions, req.Msg)
+	u, err := s.plan(ctx, s.View(), revisions, req.Msg)
 	if err != nil {
 		return nil, restore.RevertError(ctx, err)
 	}
-	return connect.NewResponse(plan), nil
+	if err := u.checkSeen(ctx, req.Msg.SeenRevision); err != nil {
+		return nil, err
+	}
+	return connect.NewResponse(u.plan), nil
+}
+
+// checkSeen returns an error if a step of a plan would fail with a seen_revision.
+func (u *undoing) checkSeen(ctx context.Context, seen uint64) error {
+	later, err := restore.ChangesSince(ctx, u.States, seen, u.now, u.reverted)
+	if err != nil {
+		return err
+	}
+	if len(later) > 0 {
+		return apierr.ChangedSince(later[0].Object().Stream, seen)
+	}
+	for _, step := range u.plan.Endpoints {
+		e, ok := u.now.Endpoint(fsm.EndpointRef{Namespace: step.Namespace, Name: step.Name})
+		if ok && seen != 0 && uint64(e.Revision) > seen {
+			return apierr.ChangedSince(endpointStreams+e.Ref.String(), seen)
+		}
+	}
+	return nil
 }
 
 func (s *UndoService) plan(
 	ctx context.Context, now fsm.View, revisions []log.Revision, req *varvev1.PlanUndoRequest,
-) (*varvev1.UndoPlan, error) {
+) (*undoing, error) {
 	u := s.newUndoing(now)
 	after, err := u.undo(ctx, slices.Compact(slices.Sorted(slices.Values(revisions))), req)
 	if err != nil {
@@ -61,7 +84,7 @@ func (s *UndoService) plan(
 	}
 	effect, err := CompareEffects(ctx, now, after)
 	u.plan.Effect = effectProto(effect)
-	return u.plan, err
+	return u, err
 }
 
 // StateAfter returns the state that `varve undo` of one revision would give. The error is [restore.ErrRefused] if the command
@@ -124,6 +147,7 @@ func (u *undoing) addObjects(ctx context.Context, req restore.RevertRequest) err
 		}
 	}
 	for _, c := range changes {
+		u.reverted = append(u.reverted, c.Object().Stream)
 		u.plan.Diff += restore.DiffObject(c.Object().Stream, c.From, c.To)
 	}
 	for _, c := range revert.Plan.ForKubernetes {

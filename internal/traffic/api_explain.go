@@ -138,7 +138,7 @@ func (s *Service) explainExample(ctx context.Context, row *flows.Flow, span *aud
 	return out, err
 }
 
-// explainAt explains a flow. For a dropped one it also says what has become of its outage at the end of a span.
+// explainAt explains a flow. For a dropped or denied one it also says what has become of its outage at the end of a span.
 func (s *Service) explainAt(ctx context.Context, f *flows.Flow, span *audit.OutageSpan) (*varvev1.ExplainTrafficResponse, error) {
 	if f.Spread.Varies != 0 {
 		return s.explainExample(ctx, f, span)
@@ -155,7 +155,7 @@ func (s *Service) explainAt(ctx context.Context, f *flows.Flow, span *audit.Outa
 		return out, nil
 	}
 	var err error
-	if f.Verdict == flows.Dropped {
+	if f.Verdict == flows.Dropped || !why.Answer.Allowed() { // the client's node lets pass what the server's node drops
 		why, err = s.addOutages(ctx, out, f, why, span)
 		if err != nil {
 			out.Ended, out.Earlier = nil, nil

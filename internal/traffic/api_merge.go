@@ -85,6 +85,7 @@ func (s *trafficMap) add(way flows.Edge, l *EdgeStats) {
 	}
 	if l.Refused > 0 {
 		line.Reason, line.RefusedBy, line.RefusedSinceUnixNs, line.WorkedUntilUnixNs = l.Reason.String(), convert.Direction(l.Side), l.SinceNS, l.WorkedNS
+		line.RefusedUnixNs = l.RefusedNS
 		line.Refusal = audit.RefusalProto(&l.Request)
 	}
 	failed := l.Failed()
@@ -111,6 +112,7 @@ func (s *trafficMap) addLine(l *varvev1.TrafficLine) {
 	have.Failed += l.Failed
 	have.FailedUnixNs = max(have.FailedUnixNs, l.FailedUnixNs)
 	have.AnsweredUnixNs = max(have.AnsweredUnixNs, l.AnsweredUnixNs)
+	have.RefusedUnixNs = max(have.RefusedUnixNs, l.RefusedUnixNs)
 	mergeTransfers(have, l)
 	// Prefer the node on which the connection had worked before. If it had worked on both or on neither, prefer the
 	// node with the earlier first drop.

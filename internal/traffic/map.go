@@ -25,6 +25,7 @@ type EdgeStats struct {
 	// SinceNS is when the refusals began, and WorkedNS the last time before that it was
 	// allowed. 0: never.
 	SinceNS, WorkedNS int64
+	RefusedNS         int64 // the last refusal
 	// Request is the refused request or name that Reason, Side and the times are about. Zero: they are about packets.
 	Request flows.Request
 	// LongerTime says that the counts include a flow that was summed up over a long time, and reaches out of the period.
@@ -126,6 +127,7 @@ func (l *EdgeStats) add(f *flows.Flow) {
 			l.SinceNS = f.FirstNS
 		}
 		l.Refused += f.Count
+		l.RefusedNS = max(l.RefusedNS, f.LastNS)
 		l.Reason, l.Side, l.Request = f.Reason, f.Direction, f.RequestPattern()
 	case flows.Audited:
 		l.Audited += f.Count

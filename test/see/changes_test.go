@@ -46,6 +46,9 @@ func TestApplyShowsAConflict(t *testing.T) {
 	b.photographs("conflict")
 	b.isAccessible("conflict")
 	w.wantAdmitted("theirs")
+	b.edits("")
+	b.sees("Begin with an example")
+	b.edits(fmt.Sprintf(onlyFrom, "mine"))
 
 	b.clicks("button", "Replace it with my text")
 	b.clicks("button", "Apply now: change shop/db")
@@ -57,6 +60,24 @@ func TestApplyShowsAConflict(t *testing.T) {
 	b.sees("Apply …")
 	w.Varve(w.nodes["n1"], "policy", "delete", "shop/db")
 	b.showsIn("#conflict", "It was deleted")
+}
+
+// The confirmation knows the connections that were made after the last edit.
+func TestApplyTestsAgain(t *testing.T) {
+	t.Parallel()
+	w := openShop(t, "n1")
+	b := openBrowser(t, 1440, 900)
+	b.call("Page.navigate", map[string]any{"url": w.page()}, nil)
+	b.sees("Changed policies")
+	b.allPanelsAre("current", 4)
+	b.clicks("button", "What if")
+	b.waits(`!!document.querySelector("textarea")`, "to have an editor")
+	b.edits(fmt.Sprintf(onlyFrom, "nobody"))
+	b.sees("Nothing to test")
+	w.connects("shop/web", "shop/db", 2)
+	b.waits(`!!document.querySelector(".line")`, "to draw the connection")
+	b.clicks("button", "Apply …")
+	b.sees("and refuse 1 that are allowed now")
 }
 
 // An outage has a button for its undo, if the link allows changes.
@@ -86,13 +107,17 @@ func TestUndoButton(t *testing.T) {
 	b.undoesAndRecovers()
 	w.wantAdmitted("web")
 
+	// An undo with two steps takes neither if the second would fail.
+	w.admit("bob", "nobody")
 	w.Varve(w.nodes["n1"], "endpoint", "label", "shop/web", "app=other")
-	b.clicks(".card", "changed endpoint shop/web")
+	b.clicks(".card", "shop/db")
+	b.waits(`/varve undo \d+ \d+/.test(document.querySelector(".remedy").innerText)`, "to undo both changes")
 	b.clicks("button", "Undo …")
 	b.sees("Undo now")
 	w.Varve(w.nodes["n1"], "endpoint", "label", "shop/web", "team=a")
 	b.clicks("button", "Undo now")
 	b.showsIn("#undo", "endpoint/shop/web has changed since revision")
+	w.wantAdmitted("nobody")
 	b.undoesAndRecovers()
 }
 

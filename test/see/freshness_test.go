@@ -25,9 +25,10 @@ func openShop(t *testing.T, nodes ...string) *liveCluster {
 	}
 	w := newLiveCluster(t, binary)
 	first := w.machine(nodes[0])
-	w.Start(first)
+	flags := []string{fmt.Sprint("--bpf-lb-sock=", len(nodes) == 1)} // the socket hooks of two agents would see the same cgroup
+	w.Start(first, flags...)
 	for _, name := range nodes[1:] {
-		w.Start(w.machine(name), w.Invitation(first)...)
+		w.Start(w.machine(name), append(w.Invitation(first), flags...)...)
 	}
 	for app, node := range map[string]string{"web": nodes[0], "db": nodes[len(nodes)-1]} {
 		c := w.Connect(w.nodes[node], "shop/"+app, app)

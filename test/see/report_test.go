@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"fmt"
 	"net/netip"
 	"strings"
@@ -74,6 +75,22 @@ func TestADeniedLineWithoutDrops(t *testing.T) {
 	b.photographs("denied")
 }
 
+// The client's node has let pass what the server's node has dropped. Both must know that this is over.
+func TestARepairAcrossNodes(t *testing.T) {
+	t.Parallel()
+	w := openShop(t, "n1", "n2")
+	w.connects("shop/web", "shop/db", 1)
+	w.admit("bob", "nobody")
+	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
+	defer cancel()
+	w.talk(ctx, "shop/web", "shop/db", "8080", time.Second)
+	b := openBrowser(t, 1440, 900)
+	b.call("Page.navigate", map[string]any{"url": w.page()}, nil)
+	b.showsIn(".card", "bob")
+	w.admit("carol", "web")
+	b.showsIn("#panel", "Nothing is broken", "Repaired at", "when carol changed policy")
+}
+
 // "What if" has one row for a connection and counts it once, although two nodes have seen it under two policies and labels.
 func TestWhatIfCountsOnce(t *testing.T) {
 	t.Parallel()
@@ -90,6 +107,12 @@ func TestWhatIfCountsOnce(t *testing.T) {
 	b.edits(fmt.Sprintf(onlyFrom, "nobody"))
 	b.showsIn(".result", "✕ 1 refused", "7 flows")
 	b.holds(`[...document.querySelectorAll(".result .rows .r")].map((e) => e.innerText).join() === "7"`, "has one row with 7 flows")
+
+	// The labels and policies of today count, not those of the flow's time.
+	b.edits(strings.Replace(fmt.Sprintf(onlyFrom, "web"), "app: web", `version: "2"`, 1))
+	b.sees("No verdict would change")
+	b.edits(fmt.Sprintf(onlyFrom, "web"))
+	b.sees("Nothing would change")
 }
 
 // However a Service was broken, its lines recover with it, and the page agrees with `varve audit outages`.
@@ -97,7 +120,7 @@ func TestARepairedServiceRecovers(t *testing.T) {
 	t.Parallel()
 	const service = `{apiVersion: v1, kind: Service, metadata: {name: db, namespace: shop},
   spec: {selector: {app: %s}, ports: [{port: 80, targetPort: %d}]}}`
-	w := openShop(t, "n1")
+	w := openShop(t, "n1", "n2")
 	n1 := w.nodes["n1"]
 	apply := func(app string, port int) {
 		w.Varve(n1, "apply", w.File("service.yaml", fmt.Sprintf(service, app, port)))
@@ -115,9 +138,11 @@ func TestARepairedServiceRecovers(t *testing.T) {
 	b.call("Page.navigate", map[string]any{"url": w.page()}, nil)
 	b.sees("Nothing is broken")
 	for _, fault := range []struct {
-		app  string
-		port int
-	}{{"db", 8081}, {"nobody", 8080}} {
+		app   string
+		port  int
+		ports string // that the policy allows
+	}{{"db", 8081, ""}, {"nobody", 8080, ""}, {"db", 8082, `, toPorts: [{ports: [{port: "8080"}]}]`}} {
+		w.applyAs("anna", w.File("policy.yaml", strings.Replace(fmt.Sprintf(onlyFrom, "web"), "}}]", "}}]"+fault.ports, 1)))
 		apply(fault.app, fault.port)
 		b.showsIn("button.card", "shop/web can’t reach service shop/db")
 		b.waits(`!!document.querySelector(".line.broken, .line.failing")`, "to draw the outage")

@@ -1103,6 +1103,7 @@ type TrafficLine struct {
 	Dialled        []*LineService `protobuf:"bytes,17,rep,name=dialled,proto3" json:"dialled,omitempty"`                                        // sorted
 	Zones          []*ZoneVolume  `protobuf:"bytes,18,rep,name=zones,proto3" json:"zones,omitempty"`                                            // the part of volume whose ends both have a zone; sorted
 	AnsweredUnixNs int64          `protobuf:"varint,19,opt,name=answered_unix_ns,json=answeredUnixNs,proto3" json:"answered_unix_ns,omitempty"` // when a server last answered a new connection; 0: not known
+	RefusedUnixNs  int64          `protobuf:"varint,20,opt,name=refused_unix_ns,json=refusedUnixNs,proto3" json:"refused_unix_ns,omitempty"`    // the last drop; 0: nothing was dropped
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -1266,6 +1267,13 @@ func (x *TrafficLine) GetZones() []*ZoneVolume {
 func (x *TrafficLine) GetAnsweredUnixNs() int64 {
 	if x != nil {
 		return x.AnsweredUnixNs
+	}
+	return 0
+}
+
+func (x *TrafficLine) GetRefusedUnixNs() int64 {
+	if x != nil {
+		return x.RefusedUnixNs
 	}
 	return 0
 }
@@ -1902,7 +1910,7 @@ const file_api_varve_v1_traffic_proto_rawDesc = "" +
 	"\x04NAME\x10\x02\x12\v\n" +
 	"\aOUTSIDE\x10\x03\x12\b\n" +
 	"\x04NODE\x10\x04\x12\v\n" +
-	"\aSERVICE\x10\x05\"\x93\x05\n" +
+	"\aSERVICE\x10\x05\"\xbb\x05\n" +
 	"\vTrafficLine\x12\x12\n" +
 	"\x04from\x18\x01 \x01(\rR\x04from\x12\x0e\n" +
 	"\x02to\x18\x02 \x01(\rR\x02to\x12\x12\n" +
@@ -1924,7 +1932,8 @@ const file_api_varve_v1_traffic_proto_rawDesc = "" +
 	"\x0fstalled_unix_ns\x18\x10 \x01(\x03R\rstalledUnixNs\x12/\n" +
 	"\adialled\x18\x11 \x03(\v2\x15.varve.v1.LineServiceR\adialled\x12*\n" +
 	"\x05zones\x18\x12 \x03(\v2\x14.varve.v1.ZoneVolumeR\x05zones\x12(\n" +
-	"\x10answered_unix_ns\x18\x13 \x01(\x03R\x0eansweredUnixNs\"5\n" +
+	"\x10answered_unix_ns\x18\x13 \x01(\x03R\x0eansweredUnixNs\x12&\n" +
+	"\x0frefused_unix_ns\x18\x14 \x01(\x03R\rrefusedUnixNs\"5\n" +
 	"\vLineService\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04port\x18\x02 \x01(\tR\x04port\"x\n" +

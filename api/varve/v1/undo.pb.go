@@ -25,10 +25,12 @@ const (
 )
 
 type PlanUndoRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Revisions     []uint64               `protobuf:"varint,1,rep,packed,name=revisions,proto3" json:"revisions,omitempty"`
-	Alone         bool                   `protobuf:"varint,2,opt,name=alone,proto3" json:"alone,omitempty"` // as in RevertRequest
-	Only          []string               `protobuf:"bytes,3,rep,name=only,proto3" json:"only,omitempty"`    // as in RevertRequest
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	Revisions []uint64               `protobuf:"varint,1,rep,packed,name=revisions,proto3" json:"revisions,omitempty"`
+	Alone     bool                   `protobuf:"varint,2,opt,name=alone,proto3" json:"alone,omitempty"` // as in RevertRequest
+	Only      []string               `protobuf:"bytes,3,rep,name=only,proto3" json:"only,omitempty"`    // as in RevertRequest
+	// If not 0, the call fails with ABORTED if a step would change an object or an endpoint that has changed since this revision.
+	SeenRevision  uint64 `protobuf:"varint,4,opt,name=seen_revision,json=seenRevision,proto3" json:"seen_revision,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -82,6 +84,13 @@ func (x *PlanUndoRequest) GetOnly() []string {
 		return x.Only
 	}
 	return nil
+}
+
+func (x *PlanUndoRequest) GetSeenRevision() uint64 {
+	if x != nil {
+		return x.SeenRevision
+	}
+	return 0
 }
 
 type UndoPlan struct {
@@ -412,11 +421,12 @@ var File_api_varve_v1_undo_proto protoreflect.FileDescriptor
 
 const file_api_varve_v1_undo_proto_rawDesc = "" +
 	"\n" +
-	"\x17api/varve/v1/undo.proto\x12\bvarve.v1\x1a\x1bapi/findingpb/finding.proto\x1a\x18api/varve/v1/audit.proto\x1a\x1bapi/varve/v1/snapshot.proto\"Y\n" +
+	"\x17api/varve/v1/undo.proto\x12\bvarve.v1\x1a\x1bapi/findingpb/finding.proto\x1a\x18api/varve/v1/audit.proto\x1a\x1bapi/varve/v1/snapshot.proto\"~\n" +
 	"\x0fPlanUndoRequest\x12\x1c\n" +
 	"\trevisions\x18\x01 \x03(\x04R\trevisions\x12\x14\n" +
 	"\x05alone\x18\x02 \x01(\bR\x05alone\x12\x12\n" +
-	"\x04only\x18\x03 \x03(\tR\x04only\"\xfc\x02\n" +
+	"\x04only\x18\x03 \x03(\tR\x04only\x12#\n" +
+	"\rseen_revision\x18\x04 \x01(\x04R\fseenRevision\"\xfc\x02\n" +
 	"\bUndoPlan\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\x12,\n" +
 	"\x06events\x18\x02 \x03(\v2\x14.varve.v1.AuditEventR\x06events\x12/\n" +

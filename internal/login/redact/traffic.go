@@ -128,6 +128,7 @@ func (s sight) line(line *varvev1.TrafficLine, client string) *varvev1.TrafficLi
 		StalledUnixNs:      line.StalledUnixNs,
 		Dialled:            slices.DeleteFunc(slices.Clone(line.Dialled), func(d *varvev1.LineService) bool { return !s.owns(d.Name) }),
 		Reason:             line.Reason,
+		RefusedUnixNs:      line.RefusedUnixNs,
 		RefusedBy:          line.RefusedBy,
 		RefusedSinceUnixNs: line.RefusedSinceUnixNs,
 		WorkedUntilUnixNs:  line.WorkedUntilUnixNs,

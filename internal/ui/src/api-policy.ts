@@ -4,6 +4,7 @@ import { asClient, asServer } from "./api-common";
 import { coverage, doubts, type Coverage, type Period } from "./api-flows";
 
 export interface Verdicts {
+  unchanged: boolean; // the manifest has only what is there already, so no node was asked
   flows: number;
   events: number;
   unexplained: number;
@@ -67,10 +68,11 @@ function groups(all: Json[]): Group[] {
   return joined.sort((a, b) => b.events - a.events);
 }
 
-/** replay tests which recorded flows would have another verdict with the policies in the manifest. */
+/** replay tests which recorded flows would get another verdict if the manifest were applied now. */
 export async function replay(manifest: string, period: Period, signal: AbortSignal): Promise<Verdicts> {
-  const r = await call("AuditService/Replay", { manifest, source: "the text", ...period }, signal);
+  const r = await call("AuditService/Replay", { apply: { files: [{ name: "the text", text: manifest }] }, onlyChange: true, ...period }, signal);
   return {
+    unchanged: list(r.coverage?.nodes).length === 0,
     flows: num(r.flows),
     events: num(r.events),
     unexplained: num(r.unexplained) + num(r.tooOld),

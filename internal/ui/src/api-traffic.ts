@@ -31,6 +31,7 @@ export interface Way {
   reason: string;
   refusedBy: "egress" | "ingress";
   since: number; // time of the first drop
+  refusedAt: number; // and of the last one
   worked: number; // last time that it worked before the drops; 0: never
   listed?: { outage: Outage; link: BrokenLink; stalled: boolean }; // its open outage; stalled: the failures are on another line
   over?: boolean; // its failures have ended
@@ -114,6 +115,7 @@ function way(from: string, to: string, l: Json): Way {
     reason: l.reason ?? "",
     refusedBy: l.refusedBy ?? "ingress",
     since: ms(l.refusedSinceUnixNs),
+    refusedAt: ms(l.refusedUnixNs),
     worked: ms(l.workedUntilUnixNs),
     refusal: refusal(l.refusal),
   };

@@ -1,5 +1,5 @@
 // The plan and the steps of `varve undo`.
-import { call, list, num } from "./api-call";
+import { call, list, num, type Json } from "./api-call";
 import { logEvent, type LogEvent } from "./api-common";
 import { effect, type Effect } from "./api-why";
 
@@ -19,6 +19,7 @@ interface EndpointStep {
 }
 
 export interface UndoPlan {
+  request: UndoRequest;
   revision: number; // of the log, for which the plan holds
   events: LogEvent[];
   diff: string;
@@ -38,6 +39,7 @@ export function undoRequest(command: string): UndoRequest | null {
 export async function getUndoPlan(request: UndoRequest, signal: AbortSignal): Promise<UndoPlan> {
   const r = await call("UndoService/Plan", request, signal);
   return {
+    request,
     revision: num(r.revision),
     events: list(r.events).map(logEvent),
     diff: r.diff ?? "",
@@ -49,15 +51,27 @@ export async function getUndoPlan(request: UndoRequest, signal: AbortSignal): Pr
   };
 }
 
-/** undo takes the steps of a plan. A step fails if its object has changed since the plan. */
-export async function undo({ revision, revert, endpoints }: UndoPlan, signal: AbortSignal): Promise<void> {
-  if (revert) await call("SnapshotService/Revert", { ...revert, seenRevision: revision }, signal);
+/** PartlyUndone is the error of a step that has failed after others. */
+export class PartlyUndone extends Error {}
+
+/** undo takes the steps of a plan. It takes none if one of their objects has changed since the plan. */
+export async function undo({ request, revision, revert, endpoints }: UndoPlan, signal: AbortSignal): Promise<void> {
+  await call("UndoService/Plan", { ...request, seenRevision: revision }, signal);
+  let taken = 0;
+  async function step(method: string, body: object): Promise<Json> {
+    const response = await call(method, body, signal).catch((e: Error) => {
+      throw taken ? new PartlyUndone(`Only a part was undone; the list of changes shows which. The next step has failed: ${e.message}`) : e;
+    });
+    taken++;
+    return response;
+  }
+  if (revert) await step("SnapshotService/Revert", { ...revert, seenRevision: revision });
   for (const { namespace, name, set, remove, policyAuditMode } of endpoints) {
     let seenRevision = revision;
     if (set || remove) {
-      const r = await call("EndpointService/SetLabels", { namespace, name, set, remove, seenRevision }, signal);
+      const r = await step("EndpointService/SetLabels", { namespace, name, set, remove, seenRevision });
       seenRevision = num(r.endpoint.revision);
     }
-    if (policyAuditMode !== undefined) await call("EndpointService/Configure", { namespace, name, policyAuditMode, seenRevision }, signal);
+    if (policyAuditMode !== undefined) await step("EndpointService/Configure", { namespace, name, policyAuditMode, seenRevision });
   }
 }

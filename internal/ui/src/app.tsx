@@ -87,7 +87,7 @@ function App() {
   if (loginEnded.value) return <LoginEnded />;
   const s = picture.value;
   const isOwn = (name: string) => (namespace.value ? namespaceOf(name) === namespace.value : !isForeign(name));
-  const workloads = s?.spots.filter((p) => p.kind === "workload" && !p.gone && isOwn(p.name)).length ?? 0;
+  const workloads = s?.spots.filter((p) => p.kind === "workload" && !p.gone && p.pods > 0 && isOwn(p.name)).length ?? 0;
   return (
     <>
       <header>

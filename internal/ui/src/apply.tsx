@@ -4,8 +4,8 @@ import { useState } from "preact/hooks";
 import { apply, type Conflict, type DryRun } from "./api-policy";
 import { Diff } from "./code";
 import { Freshness } from "./freshness";
-import { planned, seen } from "./proposal";
-import { change } from "./query";
+import { planned, seen, tested } from "./proposal";
+import { change, reload } from "./query";
 import { full, when, who } from "./text";
 
 /** warning is the end of the text of the button that applies the policy. */
@@ -23,6 +23,7 @@ export function Apply({ manifest, warning }: { manifest: string; warning: string
     setStep("idle");
   }
   function ask(): void {
+    reload("replay"); // clients may have connected since the last test
     setOutcome({});
     setStep("asking");
   }
@@ -35,13 +36,13 @@ export function Apply({ manifest, warning }: { manifest: string; warning: string
   if (plan?.conflicts.length) return <Conflicts plan={plan} rebase={rebase} />;
   if (outcome.revision) return <p class="good" role="status">✓ In force since revision {outcome.revision}.</p>;
   if (step === "sending") return <p role="status">Applying …</p>;
+  if (step === "asking" && tested.value.status === "loading") return <p role="status">Testing it again …</p>;
   const what = plan?.changes.map((c) => `${c.creates ? "create" : "change"} ${c.name}`).join(", ");
   const isReady = planned.value.status === "current" && seen.value !== 0;
   return (
     <div class="apply">
       {outcome.error && <p class="note" role="alert">{outcome.error}</p>}
       {!isReady && <Freshness of={[planned.value]} />}
-      {isReady && !what && <p>This is the policy as it is now.</p>}
       {isReady && what && (
         <div class="acts">
           {step === "idle" ? <button class="btn" onClick={ask}>Apply …</button> : <button class="btn primary" onClick={() => void send()}>Apply now: {what}{warning}</button>}

@@ -67,7 +67,7 @@ export function causeOf(w: Way): Cause {
 /** corrected returns a way with what the log knows better than the flow record. */
 export function corrected(w: Way, e = w.refused > 0 ? explanationOf(w) : undefined): Way {
   if (!e || w.listed || w.refused === 0) return w;
-  return { ...w, over: e.ended !== undefined || (w.over && e.outcome !== "denied") };
+  return { ...w, over: w.over || e.ended !== undefined };
 }
 
 /** blamed has the events that caused an outage or the drops of a line, or broke a service, by revision. */
@@ -86,7 +86,8 @@ export const changes = computed<LogEvent[]>(() => {
 
 /** momentOf returns the moment that shows the effect of an event. An outage begins to show with its first failure. */
 export function momentOf(e: LogEvent): number {
-  const outage = knownOutages.value.find((o) => o.causes.some((c) => c.revision === e.revision));
+  const caused = knownOutages.value.filter((o) => o.causes.some((c) => c.revision === e.revision));
+  const outage = caused.find((o) => o.failing >= e.time) ?? caused[0];
   const dropped = asked.value.find((w) => explanationOf(w)?.flip?.event?.revision === e.revision);
   return Math.ceil(Math.max(e.time, outage?.failing ?? dropped?.since ?? 0));
 }

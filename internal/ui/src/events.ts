@@ -56,6 +56,9 @@ function ending({ time, after, event }: Flip): string {
   return after === "absent" ? `One of its ends has been gone since ${when(time)}${cause}.` : `Repaired at ${when(time)}${cause}.`;
 }
 
+/** lastDrop is for a way whose drops have ended without a change of its verdict, as when a Service leads elsewhere again. */
+export const lastDrop = (way: Way): string => `The last drop at ${way.port} was at ${when(way.refusedAt)}.`;
+
 /** pastOutage says from when to when a connection was refused. */
 export function pastOutage(way: Way, cause: Cause, e?: Explanation): string {
   const word = way.worked ? "Was broken from" : "Was denied from";

@@ -19,5 +19,5 @@ export function Events({ list, marked }: { list: LogEvent[]; marked?: boolean })
 
 export function Effects({ effect }: { effect?: Effect }): JSX.Element | null {
   if (!effect) return null;
-  return <p class="effect">{effect.text}{effect.examples.map((text) => <small key={text}>{text}</small>)}</p>;
+  return <p class="effect">{effect.text}{effect.examples.length > 0 && " For example:"}{effect.examples.map((text) => <small key={text}>{text}</small>)}</p>;
 }

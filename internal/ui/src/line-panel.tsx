@@ -8,7 +8,7 @@ import { causeIn, corrected } from "./causes";
 import { Code, difference, type CodeLine } from "./code";
 import { counted } from "./coverage";
 import { trafficResult } from "./data";
-import { beginning, deed, originOf, pastOutage, textOf } from "./events";
+import { beginning, deed, lastDrop, originOf, pastOutage, textOf } from "./events";
 import { mismatch, Packets } from "./evidence";
 import { Freshness, worstOf } from "./freshness";
 import { explanation, firstPort, verdict } from "./line";
@@ -40,16 +40,17 @@ function chipOf(way: Way, e?: Explanation, outcome?: string): keyof typeof chips
   const standing = standingOf(way);
   if (way.listed) return standing === "broken" ? "broken" : "failing";
   if (standing === "refused" && !way.worked) return "refused";
-  if (outcome === "denied") return "denied";
+  if (outcome === "denied" && (standing !== "over" || way.worked)) return "denied";
   if (standing === "over") return e?.ended?.after === "absent" ? "gone" : "repaired";
   if (standing === "ok") return outcome === "allowed" ? "ok" : "passed";
   return standing === "refused" ? "drops" : "failing";
 }
 
 export function LinePanel({ line, way: recorded }: { line: Line; way: Way }) {
-  const e = explanation.value.value ?? undefined;
+  const found = explanation.value.value ?? undefined;
+  const e = recorded.listed && found?.ended ? undefined : found; // the drops of an earlier outage do not explain this one
   const present = verdict.value.value ?? undefined;
-  const results = [trafficResult.value, report.value, explanation.value, ...(e ? [verdict.value] : [])];
+  const results = [trafficResult.value, report.value, explanation.value, ...(found ? [verdict.value] : [])];
   const way = corrected(recorded, e);
   const isDenied = present?.outcome === "denied";
   const chip = chipOf(way, e, isDenied || worstOf(results).status === "current" ? present?.outcome : undefined);
@@ -74,7 +75,7 @@ export function LinePanel({ line, way: recorded }: { line: Line; way: Way }) {
         <p class="faint">Port {way.port}</p>
       )}
       <Carried way={way} />
-      {e && <Because e={e} way={way} present={present} />}
+      {e ? <Because e={e} way={way} present={present} /> : <Packets evidence={present?.evidence} />}
       {diagnosis && <Undo diagnosis={diagnosis} commands={commands} trigger={e?.diagnosis && e.flip?.trigger} />}
       {e && <Records e={e} />}
       <SameOutage line={line} way={way} />
@@ -96,7 +97,7 @@ function story(way: Way, e?: Explanation, present?: Answer): string {
   const since = cause.is === "event" ? ` It has been denied since ${deed(cause.event)} at ${when(cause.event.time)}.` : "";
   switch (standingOf(way)) {
     case "over":
-      return way.refused ? `${pastOutage(way, cause, e)} ${drops}` : failures;
+      return !way.refused ? failures : `${e?.ended ? pastOutage(way, cause, e) : lastDrop(way)} ${drops}`;
     case "refused":
       return way.worked ? `${beginning("Refused since", cause, way.since)} ${drops}` : `${drops} It is not known to have worked before.${since}`;
     case "failing":

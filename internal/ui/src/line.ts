@@ -7,7 +7,7 @@ import { moment, seconds } from "./data";
 import { selected } from "./picture";
 import { isSettled, watch } from "./query";
 import { askedAs } from "./reader";
-import { hasFailures } from "./report";
+import { failsIn, hasFailures } from "./report";
 import { view } from "./state";
 
 export const selectedWay = computed<Way | undefined>(() => selected.value?.ways.find((w) => w.port === view.value.port) ?? selected.value?.ways[0]);
@@ -21,7 +21,7 @@ export const firstPort = (w: Way): string => w.port.replace(/-\d+/, "");
 export const explanation = watch<Explanation | null>(() => {
   const way = selectedWay.value;
   if (!way) return null;
-  const hasGivenUp = way.listed && !way.listed.stalled && !hasFailures(way);
+  const hasGivenUp = way.listed && !way.listed.stalled && !failsIn(way.listed.link, way);
   const at = hasGivenUp ? Math.ceil(way.listed!.link.last) : view.value.at;
   const length = seconds();
   return {

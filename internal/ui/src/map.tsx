@@ -182,7 +182,7 @@ function LineView(k: Stroke) {
       onClick={() => go(k)}
     >
       <path class="hit" d={route.path} />
-      <path class="way" d={route.path} stroke-width={look === "refused" ? 1.5 : look === "ok" ? thickness(k.count) : 2.4} />
+      <path class="way" d={route.path} stroke-width={look === "refused" || look === "over" ? 1.5 : look === "ok" ? thickness(k.count) : 2.4} />
       {cut && <path class="bar" d={`M${bar.x} ${bar.y - 6}v12`} />}
       {(!cut || line.refusedBy === "egress") && <path class="arrow" d={`M${route.end.x} ${route.end.y}l${back} -3.5v7z`} />}
     </g>
@@ -191,7 +191,7 @@ function LineView(k: Stroke) {
 
 /** Badge stands between two columns, where it covers no box. */
 function Badge(k: Stroke) {
-  const text = k.look === "pass" ? "✓" : k.look === "undecided" ? "?" : `✕ ${count(k.count)}`;
+  const text = k.look === "pass" ? "✓" : k.look === "undecided" ? "?" : k.count ? `✕ ${count(k.count)}` : "✕";
   const w = text.length * 5.6 + 10;
   const at = k.route.middles[k.route.middles.length >> 1]!;
   return (

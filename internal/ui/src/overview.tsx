@@ -8,7 +8,7 @@ import { causeOf, explanationOf } from "./causes";
 import { Changes } from "./changes";
 import { counted, Covered, Doubts, SilentNodes } from "./coverage";
 import { namespace, traffic, trafficResult } from "./data";
-import { beginning, pastOutage } from "./events";
+import { beginning, lastDrop, pastOutage } from "./events";
 import { Freshness, worstOf } from "./freshness";
 import { standingOf, type Line, type Scene } from "./model";
 import { EndedOutages, headline, OpenOutages } from "./outages";
@@ -73,7 +73,7 @@ export function Overview() {
       <Stalls lines={s.lines} period={counted()} />
       <Rows id="drops" title="Drops on lines that have worked" rows={troubles.dropping} note={sinceWhen} />
       <EndedOutages />
-      <Rows id="over" title="No longer refused" rows={troubles.over} note={(w) => (w.refused ? pastOutage(w, causeOf(w), explanationOf(w)) : lastFailure(w))} />
+      <Rows id="over" title="No longer refused" rows={troubles.over} note={untilWhen} />
       <ServiceRows />
       <Rows id="refused" title="Refused" rows={troubles.refused} note={whyRefused} />
       <TopTalkers lines={s.lines} period={counted()} />
@@ -84,6 +84,11 @@ export function Overview() {
 }
 
 const lastFailure = (w: Way): string => `${w.port}: last failure at ${when(w.failedAt)}`;
+
+function untilWhen(w: Way): string {
+  const e = explanationOf(w);
+  return e?.ended ? pastOutage(w, causeOf(w), e) : w.refused ? lastDrop(w) : lastFailure(w);
+}
 
 function whyRefused(w: Way): string {
   const cause = causeOf(w);

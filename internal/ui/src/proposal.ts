@@ -9,7 +9,7 @@ import { nothing, show, view } from "./state";
 
 export const text = signal("");
 
-/** seen is the revision of the log that the text is based on. A new text gets that of its first dry run, and has 0 until then. */
+/** seen is the revision of the log that the text is based on. The first pasted text gets that of its dry run, and has 0 until then. */
 export const seen = signal(0);
 
 /** suppose opens "What if" with a policy that the user has seen at a revision of the log. */
@@ -45,8 +45,7 @@ export const planned = watch<DryRun>(() => {
 
 export function startProposal(): void {
   effect(() => {
-    if (!text.value.trim()) seen.value = 0;
-    else if (!seen.peek()) seen.value = planned.value.value?.revision ?? 0;
+    if (!seen.value) seen.value = planned.value.value?.revision ?? 0;
   });
 }
 

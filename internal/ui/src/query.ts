@@ -154,7 +154,7 @@ export async function change<T>(send: (signal: AbortSignal) => Promise<T>): Prom
   try {
     return await withLimit(send, paces.slow.limit);
   } catch (e) {
-    throw isTransient(e) ? new Error(`It is not known whether the change was made. ${(e as Error).message}`) : e;
+    throw e instanceof CallError && isTransient(e) ? new Error(`It is not known whether the change was made. ${e.message}`) : e;
   } finally {
     void client.refetchQueries({ type: "active" });
   }

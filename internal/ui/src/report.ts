@@ -27,10 +27,17 @@ const allOutages = computed(() => history.value.value?.outages ?? none);
 
 export const openOutages = computed(() => outages.value.filter((o) => o.open));
 
+/** isSame tells whether two reports have the same outage. Its beginning may depend on their periods. */
+function isSame(a: Outage, b: Outage): boolean {
+  const overlaps = a.since <= (b.until || Infinity) && b.since <= (a.until || Infinity);
+  const [first] = a.links;
+  return overlaps && b.links.some((l) => l.from === first!.from && l.to === first!.to && l.port === first!.port);
+}
+
 /** endedOutages are those before the slider's moment, the newest first. */
 export const endedOutages = computed(() => {
-  const begins = report.value.value?.coverage.from ?? 0;
-  const earlier = allOutages.value.filter((o) => o.until < begins);
+  const end = report.value.value?.coverage.to ?? 0;
+  const earlier = allOutages.value.filter((o) => o.until <= end && !outages.value.some((other) => isSame(o, other)));
   return [...outages.value, ...earlier].filter((o) => !o.open).sort((a, b) => b.until - a.until);
 });
 
@@ -38,6 +45,13 @@ export const endedOutages = computed(() => {
 export const knownOutages = computed(() => [...allOutages.value, ...outages.value]);
 
 export const hasFailures = (w: Way): boolean => w.refused + w.failed > 0;
+const lastFailure = (w: Way): number => Math.max(w.refusedAt, w.failedAt);
+
+/** clockSlack is how far the clocks of two nodes may differ, in ms. */
+const clockSlack = 1000;
+
+/** failsIn is false for a way whose failures are from before a link broke. */
+export const failsIn = (link: BrokenLink, w: Way): boolean => hasFailures(w) && lastFailure(w) >= link.since - clockSlack;
 
 /** isOn tells whether a link of the same client uses a way. For a Service, the link has what the client dials, and the way a backend. */
 function isOn(link: BrokenLink, w: Way): boolean {
@@ -51,7 +65,7 @@ function isOn(link: BrokenLink, w: Way): boolean {
 /** markOpen gives an open link its ways. If its client has given up before the time of the map, it adds one. */
 function markOpen(outage: Outage, link: BrokenLink, ways: Way[]): void {
   const own = ways.filter((w) => isOn(link, w));
-  const failing = own.filter(hasFailures);
+  const failing = own.filter((w) => failsIn(link, w));
   const marked = failing.length ? failing : own.filter((w) => w.to === link.end);
   if (!marked.length) {
     marked.push({ ...idleWay(link.from, link.to, link.port), refusal: link.refusal });
@@ -63,20 +77,17 @@ function markOpen(outage: Outage, link: BrokenLink, ways: Way[]): void {
     w.refusedBy = link.deniedBy || w.refusedBy;
   }
   const isStalled = (w: Way) => link.stalled.some((s) => s.to === w.to && [w.port, ""].includes(s.port));
-  for (const w of ways.filter((w) => !hasFailures(w) && isStalled(w))) w.listed ??= { outage, link, stalled: true };
+  for (const w of ways.filter((w) => !failsIn(link, w) && isStalled(w))) w.listed ??= { outage, link, stalled: true };
 }
 
-/** clockSlack is how far the clocks of two nodes may differ, in ms. */
-const clockSlack = 1000;
-
 function markEnded(link: BrokenLink, ways: Way[]): void {
-  for (const w of ways.filter((w) => hasFailures(w) && isOn(link, w))) w.over ||= Math.max(w.since, w.failedAt) <= link.until + clockSlack;
+  for (const w of ways.filter((w) => hasFailures(w) && isOn(link, w))) w.over ||= lastFailure(w) <= link.until + clockSlack;
 }
 
 /** isReplaced tells whether a Service that led to a failing way has since led its client to one that works. */
 function isReplaced(w: Way, ways: Way[]): boolean {
-  const works = (other: Way) => !hasFailures(other) && other.answeredAt > w.failedAt;
-  return w.failed > 0 && ways.some((other) => works(other) && other.dialled.some((service) => w.dialled.includes(service)));
+  const works = (other: Way) => !hasFailures(other) && other.answeredAt > lastFailure(w);
+  return hasFailures(w) && ways.some((other) => works(other) && other.dialled.some((service) => w.dialled.includes(service)));
 }
 
 /** reportedWays are those of the traffic, with what the report says about them. */

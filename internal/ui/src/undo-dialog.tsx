@@ -2,7 +2,7 @@
 import { signal } from "@preact/signals";
 import type { JSX } from "preact";
 import { useLayoutEffect, useRef } from "preact/hooks";
-import { getUndoPlan, undo, undoRequest, type UndoPlan } from "./api-undo";
+import { getUndoPlan, PartlyUndone, undo, undoRequest, type UndoPlan } from "./api-undo";
 import { Command } from "./buttons";
 import { Diff } from "./code";
 import { Doubts } from "./coverage";
@@ -20,6 +20,8 @@ const undoing = signal<Undoing | null>(null);
 
 export const askToUndo = (command: string): void => void (undoing.value = { command, step: "asking" });
 
+addEventListener("popstate", () => (undoing.value = null));
+
 // The plan stays as the user sees it.
 const planResult = watch<UndoPlan>(() => {
   const request = undoing.value?.step === "asking" ? undoRequest(undoing.value.command) : null;
@@ -32,7 +34,7 @@ async function send(command: string, plan: UndoPlan): Promise<void> {
     await change((signal) => undo(plan, signal));
     undoing.value = { command, step: "done" };
   } catch (e) {
-    undoing.value = { command, step: "asking", error: (e as Error).message };
+    undoing.value = { command, step: e instanceof PartlyUndone ? "done" : "asking", error: (e as Error).message };
     reload("undo");
   }
 }
@@ -48,7 +50,8 @@ function Dialog({ command, step, error }: Undoing): JSX.Element {
     <dialog id="undo" ref={frame} aria-labelledby="undo-title" onClose={() => (undoing.value = null)}>
       <h2 id="undo-title">Undo</h2>
       {error && <p class="note" role="alert">{error}</p>}
-      {step === "asking" ? <Freshness of={[planResult.value]} /> : <p role="status">{step === "done" ? "✓ Undone. The map shows when the connections work again." : "Undoing …"}</p>}
+      {step === "asking" && <Freshness of={[planResult.value]} />}
+      {step !== "asking" && !error && <p role="status">{step === "done" ? "✓ Undone. The map shows when the connections work again." : "Undoing …"}</p>}
       {plan && <Steps plan={plan} command={command} />}
       <div class="acts">
         <button class="btn" onClick={() => frame.current!.close()}>Close</button>

@@ -31,7 +31,7 @@ export function WhatIf() {
     <>
       <div class="top"><span class="chip pass">What if</span><Close /></div>
       <h1>What if this were the policy?</h1>
-      <p>As you type, it is tested with the recorded flows of all nodes. This does not apply the policy.</p>
+      <p>As you type, it is tested with the recorded flows of all nodes, and today’s labels and other policies. This does not apply the policy.</p>
       <textarea aria-label="Policy" spellcheck={false} placeholder={blank} value={manifest} onInput={(e) => (text.value = e.currentTarget.value)} />
       <section class="result" aria-label="Result" tabIndex={0}>
         {manifest.trim() ? <Freshness of={[tested.value]} /> : <div class="acts"><button class="btn" onClick={() => (text.value = blank)}>Begin with an example</button></div>}
@@ -53,6 +53,7 @@ const incomplete = (v: Verdicts) => v.coverage.incomplete || v.doubts.length > 0
 const certain = (v: Verdicts) => !incomplete(v) && v.undecided.length === 0 && v.unexplained === 0;
 
 function Result({ v }: { v: Verdicts }) {
+  if (v.unchanged) return <><h2>Nothing would change</h2><p>This is the policy as it is now.</p></>;
   const [falls, passes] = [refused(v), v.groups.filter((g) => g.is === "allowed")];
   return (
     <>
@@ -75,10 +76,10 @@ function Result({ v }: { v: Verdicts }) {
       <h2>Tested</h2>
       <p>
         {count(v.events)} flows
-        {v.unexplained > 0 && `; ${count(v.unexplained)} were left out, since the log does not explain their verdicts`}.
+        {v.unexplained > 0 && `; ${count(v.unexplained)} were left out, since the log does not explain their verdicts`}. Each dropped packet counts as one.
       </p>
       <Covered by={v.coverage} />
-      <Command text={`varve audit replay policy.yaml --since ${new Date(v.coverage.from).toISOString()}`} />
+      <Command text={`varve audit replay FOLDER --since ${new Date(v.coverage.from).toISOString()}`} />
     </>
   );
 }
@@ -93,7 +94,7 @@ function Groups({ title, groups, bad = false }: { title: string; groups: Group[]
           <li key={i}>
             <div>
               <span class="n">{g.from} → {g.to}</span>
-              <span class="r">{count(g.events)}</span>
+              <span class="r">{count(g.events)}{g.was === "denied" && " drops"}</span>
               <small>{g.port}: was {g.was}{g.is === "undecided" ? `; not recorded: ${g.missing.join(", ")}` : `, would be ${g.is}`}{g.because && ` (${g.because})`}</small>
             </div>
           </li>

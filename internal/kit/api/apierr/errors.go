@@ -69,7 +69,7 @@ func FailedPrecondition(format string, args ...any) error {
 // ChangedSince is the error for a request whose seen_revision is older than the last change of an object.
 func ChangedSince(stream string, seen uint64) error {
 	return connect.NewError(connect.CodeAborted,
-		fmt.Errorf("seen_revision: %s has changed since revision %d, and stays as it is; look at it again", stream, seen))
+		fmt.Errorf("%s has changed since revision %d, and stays as it is; look at it again", stream, seen))
 }
 
 // Internal marks an error as internal, unless it already has a code.
