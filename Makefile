@@ -324,7 +324,7 @@ manifest: deps-go $(HELM)/helm ## Write values, schema and flags of the Helm cha
 .PHONY: reference
 reference: deps-go ## Write the generated pages in docs/reference from the code
 	WRITE_REFERENCE=1 $(FAST) $(GO) test -vet=off -count=1 -p 1 -run '^TestReference' \
-	  ./internal/hubble ./cmd/varve/cli ./internal/proxy/dns ./cmd/varve/internal/manifest ./internal/proxy/l7 ./log ./internal/features
+	  ./internal/hubble ./cmd/varve/cli ./internal/proxy/dns ./cmd/varve/internal/manifest ./internal/proxy/l7 ./log ./internal/features ./internal/kubernetes
 
 .PHONY: generate
 generate: proto bpf ## Regenerate protobuf code and BPF objects

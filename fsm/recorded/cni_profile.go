@@ -31,6 +31,9 @@ type CNIProfile struct {
 	// Unread says why its settings are not known.
 	Unread string `json:"unread,omitempty"`
 
+	// Daemons are its DaemonSets, as "namespace/name". It runs on the nodes that have their pods, or without Daemons on all.
+	Daemons []string `json:"daemons,omitempty"`
+
 	Enforces             Fact `json:"enforces,omitempty"`
 	BlocksMatchPods      Fact `json:"blocksMatchPods,omitempty"`
 	BlocksMatchNodes     Fact `json:"blocksMatchNodes,omitempty"`
@@ -47,8 +50,13 @@ type CNIProfile struct {
 	// DNSCache is the address of NodeLocal DNSCache. Only the kubelet knows whether pods ask there.
 	DNSCache netip.Addr `json:"dnsCache,omitzero"`
 
-	// IgnoredKinds are kinds of policies that it does not enforce.
+	// IgnoredKinds are kinds of policies that it does not enforce, and UnknownKinds those that it may not.
 	IgnoredKinds []string `json:"ignoredKinds,omitempty"`
+	UnknownKinds []string `json:"unknownKinds,omitempty"`
+	// ClosesUnselected says that it may deny the connections of a pod that no policy selects.
+	ClosesUnselected bool `json:"closesUnselected,omitempty"`
+	// CalicoV3 says that Calico keeps its objects in the group projectcalico.org.
+	CalicoV3 bool `json:"calicoV3,omitempty"`
 
 	// These are for Cilium. Labels are its further patterns for the labels of an identity.
 	Cluster        string   `json:"cluster,omitempty"`
@@ -57,6 +65,8 @@ type CNIProfile struct {
 	NoHostFirewall bool     `json:"noHostFirewall,omitempty"`
 	JudgesOwnNode  bool     `json:"judgesOwnNode,omitempty"`
 	Labels         []string `json:"labels,omitempty"`
+	// Disabled are those of [NodeSelectors], [L7Proxy] and [ICMPRules] that are off.
+	Disabled []string `json:"disabled,omitempty"`
 	// Minor is that of its version; 0 if its image names none.
 	Minor int `json:"minor,omitempty"`
 }
@@ -64,7 +74,7 @@ type CNIProfile struct {
 // String returns the line of `varve status`.
 func (d *CNIProfile) String() string {
 	if d.Name == "" {
-		return "the CNI is not known, so only what Kubernetes specifies is certain"
+		return "the CNI is not known, so no denial is certain"
 	}
 	text := d.Name + " (" + d.Source + ")"
 	if d.Enforces == No {

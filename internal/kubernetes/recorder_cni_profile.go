@@ -5,10 +5,8 @@ import (
 	"context"
 	"fmt"
 	"maps"
-	"math"
 	"regexp"
 	"slices"
-	"strconv"
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
@@ -27,6 +25,8 @@ type signs struct {
 	configs []corev1.ConfigMap
 	// proxyConfigs are the ConfigMaps of kube-proxy.
 	proxyConfigs []corev1.ConfigMap
+	// gkeConfigs are the ConfigMaps [gkeOverride].
+	gkeConfigs []corev1.ConfigMap
 	// overrides are CiliumNodeConfigs.
 	overrides []nodeConfig
 	// forbidden names what the recorder may not read.
@@ -50,6 +50,17 @@ func (d *daemon) program() (images, args []string) {
 	return images, args
 }
 
+// environment returns the variables of all containers, as "NAME=value".
+func (d *daemon) environment() (all []string) {
+	containers := d.Spec.Template.Spec.Containers
+	for k := range containers {
+		for _, v := range containers[k].Env {
+			all = append(all, v.Name+"="+v.Value)
+		}
+	}
+	return all
+}
+
 // nodeConfig gives some nodes other settings than [ciliumConfig].
 type nodeConfig struct {
 	Metadata metav1.ObjectMeta `json:"metadata"`
@@ -61,6 +72,8 @@ type nodeConfig struct {
 const (
 	ciliumConfig      = "cilium-config"
 	ciliumNodeConfigs = "ciliumnodeconfigs"
+	// gkeOverride has settings that some versions of GKE prefer to those of ciliumConfig.
+	gkeOverride = "cilium-config-emergency-override"
 	// sampledNodes is how many Nodes are searched for a CNI's annotations.
 	sampledNodes = "10"
 )
@@ -75,7 +88,7 @@ func (c *Client) signs(ctx context.Context) (s signs, err error) {
 		Items []nodeConfig `json:"items"`
 	}
 	var nodes corev1.NodeList
-	var configs, proxyConfigs corev1.ConfigMapList
+	var configs, proxyConfigs, gkeConfigs corev1.ConfigMapList
 	for _, x := range []struct {
 		what, path, key, value string
 		into                   any
@@ -84,6 +97,7 @@ func (c *Client) signs(ctx context.Context) (s signs, err error) {
 		{nodesName, "/api/v1/nodes", "limit", sampledNodes, &nodes},
 		{ciliumConfig, "/api/v1/configmaps", "fieldSelector", fields.OneTermEqualSelector("metadata.name", ciliumConfig).String(), &configs},
 		{kubeProxy, "/api/v1/configmaps", "fieldSelector", fields.OneTermEqualSelector("metadata.name", kubeProxy).String(), &proxyConfigs},
+		{gkeOverride, "/api/v1/configmaps", "fieldSelector", fields.OneTermEqualSelector("metadata.name", gkeOverride).String(), &gkeConfigs},
 		{ciliumNodeConfigs, "/apis/cilium.io/v2/" + ciliumNodeConfigs, "resourceVersion", "0", &overrides},
 	} {
 		err := decode(ctx, c.core.Get().AbsPath(x.path).Param(x.key, x.value).SetHeader("Accept", "application/json"), x.into)
@@ -97,74 +111,45 @@ func (c *Client) signs(ctx context.Context) (s signs, err error) {
 		}
 	}
 	s.daemons, s.nodes, s.configs, s.overrides = daemons.Items, nodes.Items, configs.Items, overrides.Items
-	s.proxyConfigs = proxyConfigs.Items
+	s.proxyConfigs, s.gkeConfigs = proxyConfigs.Items, gkeConfigs.Items
 	return s, nil
-}
-
-const (
-	calico  = "Calico"
-	flannel = "flannel"
-	amazon  = "Amazon's VPC CNI"
-)
-
-// programs has the names of each program's DaemonSets, and a part of its image. One DaemonSet may have several programs.
-var programs = []struct{ name, daemons, image string }{
-	{recorded.Cilium, "cilium anetd", "cilium/cilium:"},
-	{calico, "calico-node canal rke2-canal", "calico/node"},
-	{flannel, "kube-flannel kube-flannel-ds", "/flannel:"},
-	{amazon, "aws-node", "amazon-k8s-cni:"},
-	{"kube-network-policies", "kube-network-policies", "kube-network-policies"},
-	{"kube-router", "kube-router", "kube-router"},
-	{"Antrea", "antrea-agent", "antrea-agent"},
-	{"OVN-Kubernetes", "ovnkube-node", "ovn-kubernetes"},
-	{"OpenShift SDN", "sdn", "openshift-sdn"},
-	{"Kube-OVN", "kube-ovn-cni", "kubeovn/kube-ovn"},
-	{"Weave Net", "weave-net", "weave-npc"},
-	{"kindnet", "kindnet", "kindnetd"},
-	{"Azure NPM", "azure-npm", "azure-npm"},
-	{"varve", "varve", "/varve:"},
-}
-
-// running is a program that the signs show.
-type running struct {
-	name, source string
-	args, images []string
-}
-
-// enforces is false for a program that only connects pods.
-func (r running) enforces() bool {
-	if r.name == amazon {
-		return slices.Contains(r.args, "--enable-network-policy=true")
-	}
-	return r.name != flannel
 }
 
 // running prefers DaemonSets, since a removed CNI may leave its other objects.
 func (s signs) running() (found []running) {
+	known := engines()
 	for i := range s.daemons {
 		d := &s.daemons[i]
 		images, args := d.program()
-		for _, p := range programs {
-			if slices.Contains(strings.Fields(p.daemons), d.Metadata.Name) || strings.Contains(strings.Join(images, " "), p.image) {
-				found = append(found, running{p.name, "DaemonSet " + d.Metadata.Namespace + "/" + d.Metadata.Name, args, images})
+		for _, e := range known {
+			hasImage := e.image != "" && strings.Contains(strings.Join(images, " "), e.image)
+			if hasImage || slices.Contains(strings.Fields(e.daemons), d.Metadata.Name) {
+				name := d.Metadata.Namespace + "/" + d.Metadata.Name
+				found = append(found, running{engine: e, shownBy: "DaemonSet " + name, daemon: name, args: args, images: images, env: d.environment()})
 			}
 		}
 	}
+	add := func(name, shownBy string) {
+		i := slices.IndexFunc(known, func(e engine) bool { return e.name == name })
+		found = append(found, running{engine: known[i], shownBy: shownBy})
+	}
 	annotated := func(name, key string, counts func(value string) bool) {
 		if slices.ContainsFunc(s.nodes, func(n corev1.Node) bool { return n.Annotations[key] != "" && counts(n.Annotations[key]) }) {
-			found = append(found, running{name: name, source: "the Nodes' annotation " + key})
+			add(name, "the Nodes' annotation "+key)
 		}
 	}
 	if len(found) == 0 {
 		if len(s.configs) > 0 {
-			found = append(found, running{name: recorded.Cilium, source: "ConfigMap " + s.configs[0].Namespace + "/" + ciliumConfig})
+			add(recorded.Cilium, "ConfigMap "+s.configs[0].Namespace+"/"+ciliumConfig)
 		}
 		annotated(calico, "projectcalico.org/IPv4Address", func(string) bool { return true })
 		annotated(flannel, "flannel.alpha.coreos.com/backend-type", func(string) bool { return true })
 	}
-	// k3s enforces policies itself. A file may switch that off, so it counts only beside its own flannel.
-	if !slices.ContainsFunc(found, running.enforces) {
-		annotated("k3s", "k3s.io/node-args", func(args string) bool { return !strings.Contains(args, "disable-network-policy") })
+	// k3s enforces policies itself. A file may switch that off, so it counts only beside its own flannel. The server decides for all nodes.
+	const k3sArgs = "k3s.io/node-args"
+	isOff := slices.ContainsFunc(s.nodes, func(n corev1.Node) bool { return strings.Contains(n.Annotations[k3sArgs], "disable-network-policy") })
+	if !slices.ContainsFunc(found, running.mayEnforce) && !isOff {
+		annotated(k3s, k3sArgs, func(string) bool { return true })
 	}
 	return found
 }
@@ -172,71 +157,60 @@ func (s signs) running() (found []running) {
 // dialect returns what is known of the CNI. docs/reference/cnis.md has the source of each fact.
 func (s signs) dialect() recorded.CNIProfile {
 	all := s.running()
-	enforcing := slices.DeleteFunc(slices.Clone(all), func(r running) bool { return !r.enforces() })
-	slices.SortStableFunc(enforcing, func(a, b running) int { return cmp.Compare(a.name, b.name) })
-	enforcing = slices.CompactFunc(enforcing, func(a, b running) bool { return a.name == b.name })
+	enforcing := slices.DeleteFunc(slices.Clone(all), func(r running) bool { return !r.mayEnforce() })
 	switch {
 	case len(all) == 0:
 		return recorded.CNIProfile{}
 	case len(enforcing) == 0 && slices.Contains(s.forbidden, "daemonsets"): // another program may enforce
-		return recorded.CNIProfile{Name: all[0].name, Source: all[0].source, Unread: lacksRights("list daemonsets")}
+		return recorded.CNIProfile{Name: all[0].name, Source: all[0].shownBy, Unread: lacksRights("list daemonsets")}
 	case len(enforcing) == 0:
-		return recorded.CNIProfile{Name: all[0].name, Source: all[0].source, Enforces: recorded.No}
+		return recorded.CNIProfile{Name: all[0].name, Source: all[0].shownBy, Enforces: recorded.No}
 	}
-	first := enforcing[0]
-	d := recorded.CNIProfile{Name: first.name, Source: first.source, Enforces: recorded.Yes}
-	for _, other := range enforcing[1:] {
-		d.Name, d.Source = d.Name+" and "+other.name, d.Source+", "+other.source
-	}
+	slices.SortStableFunc(enforcing, func(a, b running) int { return cmp.Compare(a.name, b.name) })
+	d, first := profileOf(enforcing), enforcing[0]
 	switch d.Name {
 	case recorded.Cilium:
-		s.readCilium(&d, first.args)
-		d.Minor = minorOf(ciliumVersion, first.images)
+		s.readCilium(&d, first)
+		d.Minor = first.minor()
 	case calico:
 		d.BlocksMatchPods, d.BlocksMatchNodes, d.DeniesOtherProtocols = recorded.Yes, recorded.Yes, recorded.Yes
 		d.SelectsHostPods, d.HidesNodes = recorded.No, s.calicoHasTunnel()
-		d.IgnoredKinds = tiersThatCalicoLacks(first.images)
 	}
 	s.readNeighbours(&d)
-	readsCiliums := func(r running) bool { return r.name == recorded.Cilium || r.name == "varve" }
-	if !slices.ContainsFunc(enforcing, readsCiliums) {
-		d.IgnoredKinds = append(d.IgnoredKinds, "CiliumNetworkPolicy", "CiliumClusterwideNetworkPolicy")
-	}
 	return d
 }
 
-var (
-	calicoVersion = regexp.MustCompile(`calico[^ :]*:v3\.(\d+)`)
-	ciliumVersion = regexp.MustCompile(`cilium:v1\.(\d+)`)
-)
-
-// minorOf returns 0 if no image names a version.
-func minorOf(version *regexp.Regexp, images []string) (minor int) {
-	if m := version.FindStringSubmatch(strings.Join(images, " ")); m != nil {
-		minor, _ = strconv.Atoi(m[1]) // it has only digits
+// profileOf returns what the table of engines says about some of them, which are sorted by name.
+func profileOf(enforcing []running) recorded.CNIProfile {
+	var d recorded.CNIProfile
+	var names, sources []string
+	for _, r := range enforcing {
+		if !slices.Contains(names, r.name) {
+			names, sources = append(names, r.name), append(sources, r.shownBy)
+		}
+		if r.enforcement() == recorded.Yes {
+			d.Enforces = recorded.Yes
+		}
+		if r.enforcement() == recorded.Yes && r.daemon != "" {
+			d.Daemons = append(d.Daemons, r.daemon)
+		}
+		has := func(variable string) bool {
+			return slices.ContainsFunc(r.env, func(v string) bool { return strings.EqualFold(v, variable) })
+		}
+		d.ClosesUnselected = d.ClosesUnselected || has("NETWORK_POLICY_ENFORCING_MODE=strict")
+		d.CalicoV3 = d.CalicoV3 || has("CALICO_API_GROUP=projectcalico.org/v3")
 	}
-	return minor
-}
-
-// tiersThatCalicoLacks returns the kinds that its felixsyncer does not read; none if no image names a version.
-func tiersThatCalicoLacks(images []string) (kinds []string) {
-	minor := minorOf(calicoVersion, images)
-	if minor == 0 {
-		return nil
-	}
-	for _, x := range []struct {
-		kind        policy.Kind
-		first, last int
-	}{
-		{policy.KindAdminNetworkPolicy, 29, 31},
-		{policy.KindBaselineAdminNetworkPolicy, 30, 31},
-		{policy.KindClusterNetworkPolicy, 32, math.MaxInt},
-	} {
-		if minor < x.first || minor > x.last {
-			kinds = append(kinds, policy.KindName(x.kind))
+	d.Name, d.Source = strings.Join(names, " and "), strings.Join(sources, ", ")
+	for _, kind := range furtherKinds {
+		switch commonFact(enforcing, func(r running) recorded.Fact { return r.support(kind) }) {
+		case recorded.No:
+			d.IgnoredKinds = append(d.IgnoredKinds, policy.KindName(kind))
+		case recorded.Unknown:
+			d.UnknownKinds = append(d.UnknownKinds, policy.KindName(kind))
+		case recorded.Yes:
 		}
 	}
-	return kinds
+	return d
 }
 
 // tunnelAnnotation matches what a Node has if it reaches other nodes' pods through a tunnel of Calico, or with Canal of flannel.
@@ -254,20 +228,21 @@ func (s signs) calicoHasTunnel() recorded.Fact {
 }
 
 // readCilium fills in Cilium's facts. The agent's arguments win over its ConfigMap.
-func (s signs) readCilium(d *recorded.CNIProfile, args []string) {
+func (s signs) readCilium(d *recorded.CNIProfile, agent running) {
 	d.BlocksMatchPods, d.BlocksMatchNodes, d.SelectsHostPods = recorded.No, recorded.No, recorded.No
 	d.DeniesOtherProtocols, d.HidesNodes, d.NoHostFirewall = recorded.Yes, recorded.No, true
-	d.IgnoredKinds = []string{policy.KindName(policy.KindAdminNetworkPolicy), policy.KindName(policy.KindBaselineAdminNetworkPolicy)}
 	settings := map[string]string{}
 	switch {
 	case slices.Contains(s.forbidden, ciliumConfig):
 		d.Unread = lacksRights("list the ConfigMap " + ciliumConfig)
+	case slices.Contains(s.forbidden, gkeOverride) && strings.HasSuffix(agent.daemon, "/anetd"):
+		d.Unread = lacksRights("list the ConfigMap " + gkeOverride)
 	case len(s.configs) > 1:
 		d.Unread = fmt.Sprintf("%d namespaces have a ConfigMap %s", len(s.configs), ciliumConfig)
 	case len(s.configs) == 1:
 		maps.Copy(settings, s.configs[0].Data)
 	}
-	for _, arg := range args {
+	for _, arg := range agent.args {
 		key, value, _ := strings.Cut(strings.TrimPrefix(arg, "--"), "=")
 		settings[key] = cmp.Or(value, "true")
 	}
@@ -279,6 +254,11 @@ func (s signs) readCilium(d *recorded.CNIProfile, args []string) {
 				d.Unread = fmt.Sprintf("CiliumNodeConfig %s/%s gives some nodes another %s", o.Metadata.Namespace, o.Metadata.Name, key)
 			}
 		}
+		for i := range s.gkeConfigs {
+			if other, ok := s.gkeConfigs[i].Data[key]; ok && strings.TrimSpace(other) != value {
+				d.Unread = fmt.Sprintf("ConfigMap %s has another %s, and not every version of GKE follows it", gkeOverride, key)
+			}
+		}
 		counts := value != "" && (len(values) == 0 || slices.Contains(values, strings.ToLower(value)))
 		if counts {
 			d.Settings = append(d.Settings, key+"="+value)
@@ -288,6 +268,14 @@ func (s signs) readCilium(d *recorded.CNIProfile, args []string) {
 	d.Cluster = cmp.Or(settings["cluster-name"], policy.DefaultName)
 	d.AlwaysIsolates, d.OnlyAudits = has("enable-policy", "always"), has("policy-audit-mode", "true")
 	d.NoHostFirewall, d.JudgesOwnNode = !has("enable-host-firewall", "true"), has("allow-localhost", "policy")
+	if !has(recorded.NodeSelectors, "true") {
+		d.Disabled = append(d.Disabled, recorded.NodeSelectors)
+	}
+	for _, key := range []string{recorded.L7Proxy, recorded.ICMPRules} {
+		if has(key, "false") {
+			d.Disabled = append(d.Disabled, key)
+		}
+	}
 	if has("enable-policy", "never") {
 		d.Enforces = recorded.No
 	}

@@ -31,7 +31,7 @@ func (f *Follower) asFactOf(node string, e *eventpb.Event) *eventpb.Event {
 
 // recordedKinds returns all kinds of a recorder, in their order.
 func (f *Follower) recordedKinds(noteAt func(log.Revision) string) []kind {
-	reports, foreign := new(reporter), &servedKinds{client: f.Client}
+	reports, foreign := new(reporter), &servedKinds{client: f.Client, calicoV3: f.dialect.CalicoV3}
 	var kinds []kind
 	f.inner = map[string][]netip.Addr{}
 	if f.dialect.Name == recorded.Cilium {

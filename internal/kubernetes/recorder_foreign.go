@@ -33,7 +33,8 @@ const calicoGroup = "projectcalico.org"
 
 // servedKinds finds the resources of kinds whose definitions come and go. All of them share its requests.
 type servedKinds struct {
-	client *Client
+	client   *Client
+	calicoV3 bool // as in [recorded.CNIProfile]
 
 	mu    sync.Mutex
 	known *discovery
@@ -50,7 +51,7 @@ func (s *servedKinds) find(ctx context.Context, k schema.GroupKind) (resource sc
 		s.known, err = s.client.discover(ctx)
 		s.asked = time.Now()
 	}
-	if err == nil && k.Group == calicoGroup { // it may only show the objects of the other group
+	if err == nil && k.Group == calicoGroup && !s.calicoV3 { // it may only show the objects of the other group
 		resource, err = s.known.find(ctx, "crd."+k.Group, k.Kind)
 	}
 	if err != nil {

@@ -197,7 +197,7 @@ func (f *Follower) Stale(_ *verdict.Answer, askedNS int64) string {
 func (f *Follower) Checks() []component.Check {
 	cni := func(context.Context) (string, error) {
 		d, err := f.Source.CNIProfile()
-		return d.String(), err
+		return d.String(), errors.Join(err, checkEnforcement(&d, f.Log.View()))
 	}
 	return []component.Check{{Name: "cni", Run: cni}, {Name: "kubernetes", Run: func(context.Context) (string, error) {
 		if _, err := f.Current(); err != nil {

@@ -118,9 +118,17 @@ func ciliumConfig(settings string) string {
 
 func daemonSet(name string) string { return daemonSetOf(name, "image: x") }
 
+// daemonSetOf returns a DaemonSet, and its pod on each node.
 func daemonSetOf(name, container string) string {
-	return fmt.Sprintf(`{apiVersion: apps/v1, kind: DaemonSet, metadata: {name: %s, namespace: kube-system},
+	all := fmt.Sprintf(`{apiVersion: apps/v1, kind: DaemonSet, metadata: {name: %s, namespace: kube-system},
  spec: {selector: {matchLabels: {a: b}}, template: {metadata: {labels: {a: b}}, spec: {containers: [{name: c, %s}]}}}}`, name, container)
+	for _, node := range []string{"n1", "n2"} {
+		all += fmt.Sprintf(`
+---
+{apiVersion: v1, kind: Pod, metadata: {name: %s-%s, namespace: kube-system},
+ spec: {nodeName: %[2]s, hostNetwork: true, containers: [{name: c, image: x}]}}`, name, node)
+	}
+	return all
 }
 
 // ingress returns a NetworkPolicy that admits a peer to a pod of shop.

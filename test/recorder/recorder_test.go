@@ -25,7 +25,7 @@ func newShop(t *testing.T) *cluster {
 func TestAListingIsAState(t *testing.T) {
 	t.Parallel()
 	c := newShop(t)
-	c.apply(ingress("db", fromAPI))
+	c.apply(daemonSet("kube-router"), ingress("db", fromAPI))
 	c.record()
 	c.why("shop/web", "shop/db", "denied at revision", "shop/db was already so when recording began", "last written by argo", "app=api",
 		"!Cause", "!varve undo")
@@ -58,10 +58,14 @@ func TestEachCNIJudgesInItsWay(t *testing.T) {
 	c.pod("shop/router", "192.0.2.2", "", "hostNetwork: true")
 	c.apply(ingress("db", "{ipBlock: {cidr: 0.0.0.0/0}}"), ingress("web", "{podSelector: {matchLabels: {app: router}}}"))
 	c.record()
-	c.says("status -o wide", "the CNI is not known")
-	c.why("shop/web", "shop/db", "undecided", "CNIs differ")
+	c.says("status", notEnforcedOn+"n2")
+	c.why("shop/web", "shop/db", "undecided", "no DaemonSet of a known policy engine")
 	c.why("shop/router", "shop/db", "allowed", "node:n2")
 
+	c.apply(daemonSet("kube-router"))
+	c.why("shop/web", "shop/db", "undecided", "CNIs differ")
+
+	c.kubectl("-n", "kube-system", "delete", "daemonset", "kube-router")
 	c.apply(daemonSet("calico-node"))
 	c.says("status -o wide", "Calico (DaemonSet kube-system/calico-node)")
 	c.why("shop/web", "shop/db", "allowed ", "!undecided")

@@ -120,6 +120,10 @@ var (
 	ThroughEnvoy = gap("served-by-envoy", func(g Gap, _ Clock) string {
 		return sentence("Cilium's Envoy serves %s. Ask about its backend, with --from reserved:ingress.", cmp.Or(g.Subject, "the service"))
 	})
+	EnforcementUnknown = gap("enforcement-unknown", ofNodes("The policies deny it, but nothing is known to enforce them on node %s"))
+	MayBeIgnored       = gap("policy-may-be-ignored", func(g Gap, _ Clock) string {
+		return sentence("The answer rests on %s, which may not be enforced%s.", cmp.Or(g.Policy, "a policy"), maybe(": %s", g.Detail))
+	})
 	UnreadSettings = gap("unread-settings", func(g Gap, _ Clock) string {
 		return sentence("%s may decide otherwise%s.", g.Name, maybe(": %s", g.Detail))
 	})

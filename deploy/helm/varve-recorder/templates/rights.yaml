@@ -20,7 +20,7 @@ rules:
 - {verbs: [list], apiGroups: [apps, batch], resources: [deployments, statefulsets, cronjobs]}
 # These show which CNI runs, and with which settings.
 - {verbs: [list], apiGroups: [apps], resources: [daemonsets]}
-- {verbs: [list], apiGroups: [""], resources: [configmaps], resourceNames: [cilium-config, kube-proxy]}
+- {verbs: [list], apiGroups: [""], resources: [configmaps], resourceNames: [cilium-config, cilium-config-emergency-override, kube-proxy]}
 - {verbs: [list], apiGroups: [cilium.io], resources: [ciliumnodeconfigs]}
 - {verbs: [list, watch], apiGroups: [cilium.io], resources: [ciliumnodes, ciliumlocalredirectpolicies]}
 # Verdicts are undecided where a policy of another CNI may apply.

@@ -45,7 +45,7 @@ func GapsAbout(ctx context.Context, p *past.Past, a *verdict.Answer, askedNS int
 	if d.Unread != "" {
 		return append(all, finding.Gap{Kind: finding.UnreadSettings, Name: d.Name, Detail: d.Unread})
 	}
-	gaps := otherPath(view, d, a)
+	gaps := append(enforcementGaps(view, d, answers), otherPath(view, d, a)...)
 	var labels []finding.Finding
 	for _, b := range answers {
 		for _, r := range readingsOf(view, d, b) {

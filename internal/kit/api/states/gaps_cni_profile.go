@@ -109,7 +109,7 @@ func (r reading) hostPod() []finding.Finding {
 // meant returns the policies that decide the side. After a denial, the others of the subject's namespace follow.
 func (r reading) meant() []*fsm.Policy {
 	all := r.policies()
-	subject := map[policy.Direction]*fsm.Endpoint{policy.Egress: r.answer.From.Endpoint, policy.Ingress: r.answer.To.Endpoint}[r.direction]
+	subject := r.subject().Endpoint
 	if subject == nil || r.side.Allowed || r.Name != recorded.Cilium {
 		return all
 	}
@@ -245,6 +245,15 @@ func UnknownOfCNI(ctx context.Context, p *past.Past, view fsm.View) (all []strin
 	}
 	if d.Unread != "" {
 		all = append(all, "the settings of "+d.Name+": "+d.Unread)
+	}
+	if len(d.UncoveredNodes(view)) > 0 {
+		all = append(all, "whether policies are enforced on all nodes; `varve status` names the others")
+	}
+	for p := range view.Policies() {
+		if reason := d.MayIgnore(p.Policy); reason != "" {
+			all = append(all, "a policy that may not be enforced: "+reason)
+			break
+		}
 	}
 	facts := []recorded.Fact{d.BlocksMatchPods, d.BlocksMatchNodes, d.SelectsHostPods, d.DeniesOtherProtocols, d.HidesLocalClients}
 	if d.Name != recorded.Cilium || slices.Contains(facts, recorded.Unknown) {
