@@ -8,6 +8,7 @@ import (
 
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/fsm/recorded"
 	"github.com/varve-net/varve/internal/flows"
 	"github.com/varve-net/varve/policy"
 	"github.com/varve-net/varve/verdict"
@@ -184,7 +185,7 @@ func (s *SeenEvidence) expectsReply(r row) bool {
 
 func (s *SeenEvidence) hasClient(node string) bool {
 	nodes := s.clientNodes()
-	return len(nodes) == 0 || slices.Contains(nodes, node)
+	return len(nodes) == 0 || node == recorded.Node || slices.Contains(nodes, node)
 }
 
 // isUnexpected reports whether the verdict, which allows the connection, does not explain the last drop of a row.
@@ -232,7 +233,8 @@ func (s *SeenEvidence) isLost(f failure) bool {
 	crosses := toOwnCluster && f.node != "" && f.node != f.endpoint.Node
 	// An ICMP error for a datagram may come from a router.
 	noReply := f.finding == Unanswered || (f.finding == Refused && s.q.Answer.Protocol == policy.ProtoUDP)
-	return crosses && noReply && !f.arrived
+	mayHaveArrived := f.arrived || f.node == recorded.Node // a recorder joins the flows of both nodes
+	return crosses && noReply && !mayHaveArrived
 }
 
 // brokenPath returns what the probes say of a path between a client's node and a server's node. Small packets

@@ -171,7 +171,7 @@ func (s *SeenEvidence) explain(f failure) (EvidenceFinding, finding.Finding) {
 		return Refused, about(finding.NoListener)
 	case isOutside && answersOthers:
 		return Unanswered, about(finding.IgnoresSome)
-	case isOutside:
+	case isOutside, f.node == recorded.Node:
 		return Unanswered, about(finding.NoReply)
 	}
 	return Unanswered, about(finding.MuteServer)

@@ -46,14 +46,14 @@ func (s *UndoService) Plan(
 	if err != nil {
 		return nil, err
 	}
-	u, err := s.plan(ctx, s.View(), revisions, req.Msg)
+	plan, err := s.plan(ctx, s.View(), revisions, req.Msg)
+	if apierr.As(err) != nil {
+		return nil, err
+	}
 	if err != nil {
 		return nil, restore.RevertError(ctx, err)
 	}
-	if err := u.checkSeen(ctx, req.Msg.SeenRevision); err != nil {
-		return nil, err
-	}
-	return connect.NewResponse(u.plan), nil
+	return connect.NewResponse(plan), nil
 }
 
 // checkSeen returns an error if a step of a plan would fail with a seen_revision.
@@ -76,15 +76,18 @@ func (u *undoing) checkSeen(ctx context.Context, seen uint64) error {
 
 func (s *UndoService) plan(
 	ctx context.Context, now fsm.View, revisions []log.Revision, req *varvev1.PlanUndoRequest,
-) (*undoing, error) {
+) (*varvev1.UndoPlan, error) {
 	u := s.newUndoing(now)
 	after, err := u.undo(ctx, slices.Compact(slices.Sorted(slices.Values(revisions))), req)
 	if err != nil {
 		return nil, err
 	}
+	if err := u.checkSeen(ctx, req.SeenRevision); err != nil {
+		return nil, err
+	}
 	effect, err := CompareEffects(ctx, now, after)
 	u.plan.Effect = effectProto(effect)
-	return u, err
+	return u.plan, err
 }
 
 // StateAfter returns the state that `varve undo` of one revision would give. The error is [restore.ErrRefused] if the command

@@ -58,6 +58,7 @@ func (x *Files) Read(ctx context.Context, paths []string) (reports []string, err
 	if err := x.merge(ctx, all); err != nil {
 		return nil, fmt.Errorf("hubble-file: %w", err)
 	}
+	x.in.record(ctx, x.clockNS) // these have waited for a reply, and the rest has not
 	x.in.finish(ctx)
 	err = errors.Join(x.endBlock(), names.write(ctx))
 	for _, f := range all {
