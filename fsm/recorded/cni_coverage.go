@@ -90,5 +90,6 @@ func needs(rule policy.Rule, setting string) bool {
 	case L7Proxy:
 		return slices.ContainsFunc(rule.Ports, func(p policy.Port) bool { return p.DNS != nil || p.L7 != nil })
 	}
-	return slices.ContainsFunc(rule.Ports, func(p policy.Port) bool { return p.Protocol == policy.ProtoICMP || p.Protocol == policy.ProtoICMPv6 })
+	isICMP := func(p policy.Port) bool { return p.Protocol == policy.ProtoICMP || p.Protocol == policy.ProtoICMPv6 }
+	return slices.ContainsFunc(rule.Ports, isICMP)
 }

@@ -147,8 +147,8 @@ func (s signs) running() (found []running) {
 	}
 	// k3s enforces policies itself. A file may switch that off, so it counts only beside its own flannel. The server decides for all nodes.
 	const k3sArgs = "k3s.io/node-args"
-	isOff := slices.ContainsFunc(s.nodes, func(n corev1.Node) bool { return strings.Contains(n.Annotations[k3sArgs], "disable-network-policy") })
-	if !slices.ContainsFunc(found, running.mayEnforce) && !isOff {
+	switchesOff := func(n corev1.Node) bool { return strings.Contains(n.Annotations[k3sArgs], "disable-network-policy") }
+	if !slices.ContainsFunc(found, running.mayEnforce) && !slices.ContainsFunc(s.nodes, switchesOff) {
 		annotated(k3s, k3sArgs, func(string) bool { return true })
 	}
 	return found

@@ -3,7 +3,6 @@ import { call, list, ms, num, type Json } from "./api-call";
 import { logEvent, outsideClients, outsideServers, refusal, type LogEvent, type Refusal } from "./api-common";
 import { coverage, doubts, type Coverage, type Period } from "./api-flows";
 import { answer, causesIn } from "./api-why";
-import type { Cause } from "./model";
 
 /** BrokenLink has the names of the map. */
 export interface BrokenLink {
@@ -29,8 +28,7 @@ export interface Outage {
   until: number; // 0 while it is open
   attempts: number;
   links: BrokenLink[];
-  cause?: Cause;
-  causes: LogEvent[]; // all changes behind it
+  causes: LogEvent[]; // the changes behind it, the first one first
   failing: number; // a moment at which it is open
   reason: string;
   command: string; // asks about it
@@ -66,18 +64,16 @@ function brokenLink(l: Json): BrokenLink {
 }
 
 function outage(o: Json): Outage {
-  const since = ms(o.sinceUnixNs);
   const why = answer(o.why ?? {});
   const cause = o.cause?.kept ? logEvent(o.cause) : undefined;
   const reasons = list(o.findings).filter((f) => ["verdict", "rule", "failure"].includes(f.part));
   return {
     open: o.open ?? false,
-    since,
+    since: ms(o.sinceUnixNs),
     last: ms(o.lastUnixNs),
     until: ms(o.untilUnixNs),
     attempts: num(o.attempts),
     links: list(o.links).map(brokenLink),
-    cause: cause && { is: "event", event: cause, time: since },
     causes: cause ? [cause, ...causesIn(why)] : [],
     failing: ms(o.failingUnixNs),
     reason: reasons.map((f) => f.text).join(" "),

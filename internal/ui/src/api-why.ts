@@ -2,7 +2,6 @@
 import { call, list, ms, num, type Json } from "./api-call";
 import { apiName, logEvent, refusal, source, type LogEvent, type Refusal, type Source } from "./api-common";
 import { request, type Request } from "./api-flows";
-import type { EmptyService, Way } from "./api-traffic";
 
 export interface Side {
   direction: string;
@@ -159,11 +158,11 @@ export async function why({ from, to, refusal }: Pick<Explanation, "from" | "to"
 }
 
 /** whyNoBackend asks as the host of the backends, which policies let in. So only the service itself changes the answer. */
-export async function whyNoBackend(s: EmptyService, revision: number, signal: AbortSignal): Promise<Answer> {
+export async function whyNoBackend(s: { name: string; port: string }, revision: number, signal: AbortSignal): Promise<Answer> {
   return answer(await call("AuditService/Why", { from: "reserved:host", to: `service:${s.name}`, port: s.port, at: String(revision) }, signal));
 }
 
-export async function explain(way: Pick<Way, "from" | "to" | "port" | "refusal">, at: string, seconds: number, signal: AbortSignal): Promise<Explanation> {
+export async function explain(way: { from: string; to: string; port: string; refusal?: Refusal }, at: string, seconds: number, signal: AbortSignal): Promise<Explanation> {
   const r = await call("TrafficService/Explain", { from: apiName(way.from), to: apiName(way.to), port: way.port, refusalText: way.refusal?.text, at, seconds }, signal);
   return {
     from: r.from ?? "",

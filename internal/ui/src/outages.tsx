@@ -38,7 +38,7 @@ export function summary(o: Outage, link?: BrokenLink): string {
   const { attempts, last } = link ?? o;
   const others = link ? 0 : o.links.length - 1;
   return [
-    o.cause ? beginning(word, o.cause, o.since) : `${word} ${when(o.since)}.`,
+    o.causes[0] ? beginning(word, { is: "event", event: o.causes[0], time: o.since }, o.since) : `${word} ${when(o.since)}.`,
     (!link || link === o.links[0]) && o.reason,
     others > 0 && `The same for ${others} more.`,
     attempts ? `${count(attempts)} ${attempts === 1 ? "attempt" : "attempts"}, the last at ${when(last)}.` : "The client has fallen silent.",
