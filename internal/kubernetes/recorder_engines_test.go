@@ -19,10 +19,10 @@ func TestReferenceOfEngines(t *testing.T) {
 	for _, e := range engines() {
 		enforces := map[recorded.Fact]string{recorded.Yes: "enforced", recorded.No: "ignored", recorded.Unknown: "not known"}[e.enforces]
 		if e.onlyWith != "" {
-			enforces += " with `" + e.onlyWith + "`"
+			enforces += " with the flag `" + strings.TrimPrefix(e.onlyWith, "--") + "`"
 		}
 		if e.notWith != "" {
-			enforces += " unless it has `" + e.notWith + "`"
+			enforces += " unless it has the flag `" + strings.TrimPrefix(e.notWith, "--") + "`"
 		}
 		var kinds []string
 		for _, s := range e.reads {
