@@ -54,7 +54,7 @@ func (s *State) withAPIServer(p *policy.Policy) *policy.Policy {
 	if !ok {
 		return p
 	}
-	a := policy.APIServer{Backends: s.apiServerAddresses(), ClusterIPs: x.ClusterIPs}
+	a := policy.APIServer{Backends: s.apiServerAddresses(), ClusterIPs: x.ClusterIPs, InCluster: s.corrected(CorrectionClusterAPIServer)}
 	for _, front := range x.Set.Ports {
 		for l, b := range s.apiServers {
 			for _, back := range l.PortsOf(b) {

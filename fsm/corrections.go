@@ -39,6 +39,7 @@ const (
 	CorrectionStrictHostFirewall
 	CorrectionDeniedGroups
 	CorrectionLaggingNodes
+	CorrectionClusterAPIServer
 
 	correctionsEnd
 )
@@ -64,8 +65,9 @@ var correctionRules = [correctionsEnd]string{
 	CorrectionCIDRsOfNodes:      "the CIDRs of deny rules and ipBlocks match the nodes in them",
 	CorrectionStrictHostFirewall: "policies for nodes also hold for a node's own containers, its open connections, " +
 		"and strangers at the cluster's ports",
-	CorrectionDeniedGroups: "a CIDR group cannot be deleted while a deny rule needs it",
-	CorrectionLaggingNodes: "the leader notes which nodes enforce an older revision",
+	CorrectionDeniedGroups:     "a CIDR group cannot be deleted while a deny rule needs it",
+	CorrectionLaggingNodes:     "the leader notes which nodes enforce an older revision",
+	CorrectionClusterAPIServer: "the entity cluster and the label reserved:kube-apiserver cover an API server outside the nodes",
 }
 
 // repair corrects what the old rule has left in the state.
@@ -80,7 +82,7 @@ func (s *State) repair(c *change, x Correction) {
 		for _, l := range slices.Collect(all(s.lists)) {
 			s.forgetUnchecked(c, l.ServiceRef())
 		}
-	case CorrectionAPIServerBackends:
+	case CorrectionAPIServerBackends, CorrectionClusterAPIServer:
 		s.resolveAPIServer(apiService)
 	case CorrectionForgottenStreams:
 		s.assumeForgotten(c)

@@ -10,6 +10,8 @@ type APIServer struct {
 	Backends   []netip.Addr
 	ClusterIPs []netip.Addr
 	Ports      []APIServerPort
+	// InCluster says that the backends also belong to the entity cluster, and have the label reserved:kube-apiserver.
+	InCluster bool
 }
 
 // APIServerPort is a port of the service, with the port of backends to which it leads.
@@ -20,22 +22,30 @@ type APIServerPort struct {
 
 // DependsOnAPIServer reports whether [Policy.WithAPIServer] may change the policy.
 func (p *Policy) DependsOnAPIServer() bool {
-	depends := func(r Rule) bool { return namesAPIServer(r) || r.HasNodeRanges() }
+	depends := func(r Rule) bool { return APIServer{InCluster: true}.isNamedBy(r) || r.HasNodeRanges() }
 	return slices.ContainsFunc(p.Specs, func(s Spec) bool { return slices.ContainsFunc(s.Rules, depends) })
 }
 
-func namesAPIServer(r Rule) bool {
-	return slices.ContainsFunc(r.Peers, func(p Peer) bool { return p.Entity == EntityKubeAPIServer })
+func (a APIServer) isNamedBy(r Rule) bool {
+	return slices.ContainsFunc(r.Peers, func(p Peer) bool { return p.Entity == EntityKubeAPIServer || (a.InCluster && p.ImpliesAPIServer()) })
 }
 
-// WithAPIServer returns the policy with the backends' addresses in each rule for the entity kube-apiserver. They are
+// ImpliesAPIServer reports whether the peer covers an API server outside the nodes, although it is not the entity kube-apiserver.
+func (p *Peer) ImpliesAPIServer() bool {
+	if p.Selector != nil {
+		return p.Selector.AsksFor(EntityKubeAPIServer)
+	}
+	return p.Entity == EntityCluster || p.Entity == EntityClusterMesh
+}
+
+// WithAPIServer returns the policy with the backends' addresses in each rule for the API server. They are
 // ranges, so they still match every other rule that matched them. [Policy.Resolve] undoes it.
 //
 // Where kube-proxy serves the service, it translates a packet after egress policy has seen it. So each egress rule
 // is followed by one with the same index, for the service's own addresses and ports. So is one whose [NodeRanges] have
 // all backends.
 func (p *Policy) WithAPIServer(a APIServer) *Policy {
-	concerns := func(r Rule) bool { return namesAPIServer(r) || slices.ContainsFunc(r.Peers, a.isWithin) }
+	concerns := func(r Rule) bool { return a.isNamedBy(r) || slices.ContainsFunc(r.Peers, a.isWithin) }
 	if len(a.Backends) == 0 || !slices.ContainsFunc(p.Specs, func(s Spec) bool { return slices.ContainsFunc(s.Rules, concerns) }) {
 		return p
 	}
@@ -43,7 +53,7 @@ func (p *Policy) WithAPIServer(a APIServer) *Policy {
 	for i := range out.Specs {
 		var rules []Rule
 		for _, r := range out.Specs[i].Rules {
-			if namesAPIServer(r) {
+			if a.isNamedBy(r) {
 				r.Peers = slices.Concat(r.Peers, peersAt(a.Backends))
 			}
 			rules = append(rules, r)

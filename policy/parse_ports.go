@@ -90,7 +90,7 @@ func (w *walker) toPorts(v *value, path string, section Section) []*eventpb.Port
 	ports, p := o.get("ports")
 	if ports != nil {
 		for i, item := range w.list(ports, p, maxPortsEntry) {
-			out = append(out, w.ciliumPort(item, indexPath(p, i))...)
+			out = append(out, w.ciliumPort(item, indexPath(p, i), section)...)
 		}
 	}
 	neverMatches := func(p *eventpb.Port) bool { return p.Name != "" && !checkPortName(p.Name) }
@@ -113,7 +113,7 @@ func (w *walker) toPorts(v *value, path string, section Section) []*eventpb.Port
 	return out
 }
 
-func (w *walker) ciliumPort(v *value, path string) []*eventpb.Port {
+func (w *walker) ciliumPort(v *value, path string, section Section) []*eventpb.Port {
 	o, ok := w.object(v, path, portSchema)
 	if !ok {
 		return nil
@@ -141,9 +141,12 @@ func (w *walker) ciliumPort(v *value, path string) []*eventpb.Port {
 		if !checkPortName(text) {
 			w.warnOfPortName(port.line, p, text)
 		}
+		if last > 0 && section.Denies() {
+			w.warn(end.line, endPath, fmt.Sprintf("beside a name, the rule also denies the ports 1 to %d", last), "start the range with a number")
+			return append(namedPorts(protos, text), portRange(protos, 1, uint32(last))...)
+		}
 		if last > 0 {
-			w.invalid(port.line, p, "endPort needs a port number", "remove endPort or the name")
-			return nil
+			w.warn(end.line, endPath, "beside a name, the rule allows only the named port", "start the range with a number")
 		}
 		return namedPorts(protos, text)
 	}
@@ -154,9 +157,12 @@ func (w *walker) ciliumPort(v *value, path string) []*eventpb.Port {
 		return nil
 	}
 	switch {
+	case first == 0 && last > 0 && section.Denies():
+		w.warn(end.line, endPath, "beside port 0, the rule denies all ports", `start the range at "1"`)
+		return portRange(protos, 0, 65535)
 	case first == 0 && last > 0:
-		w.unsupported(end.line, endPath, "endPort together with port 0 is not supported", `start the range at "1"`)
-		return nil
+		w.warn(end.line, endPath, fmt.Sprintf("beside port 0, Cilium allows all ports, and varve 1 to %d", last), `start the range at "1"`)
+		first = 1
 	case first == 0:
 		return portRange(protos, 0, 65535)
 	case last > 0 && last < first:

@@ -169,8 +169,7 @@ var (
 	serviceSelectorSchema = schema{fields: []string{"selector", "namespace"}}
 )
 
-// servicePeer reads an entry of toServices. If it names no namespace, the namespace is that
-// of the policy.
+// servicePeer reads an entry of toServices. If it names no namespace, it selects in all, as in Cilium.
 func (w *walker) servicePeer(v *value, path string, ref Ref) *eventpb.Peer {
 	o, ok := w.object(v, path, toServiceSchema)
 	if !ok {
@@ -182,10 +181,14 @@ func (w *walker) servicePeer(v *value, path string, ref Ref) *eventpb.Peer {
 		w.stricter(v.line, path, "must have either k8sService or k8sServiceSelector", "write one entry for each")
 		return nil
 	}
-	pb := &eventpb.ServicePeer{Namespace: ref.Namespace}
+	pb := new(eventpb.ServicePeer)
 	namespace := func(o object) {
-		if ns, p := o.get("namespace"); ns != nil {
+		ns, p := o.get("namespace")
+		switch {
+		case ns != nil:
 			pb.Namespace, _ = w.str(ns, p)
+		case ref.Namespace != "":
+			w.warn(o.v.line, p, "missing, so the Services of all namespaces match", "write namespace: "+ref.Namespace+" for the policy's own")
 		}
 	}
 	if byName != nil {

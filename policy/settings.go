@@ -40,7 +40,7 @@ func (p *Policy) With(s Settings) *Policy {
 	}
 	for i := range p.Specs {
 		spec := &p.Specs[i]
-		if s.Ingress != nil && !spec.Nodes && spec.Subject.asksForIngress() {
+		if s.Ingress != nil && !spec.Nodes && spec.Subject.AsksFor(EntityIngress) {
 			edit(i).Subject = *s.Ingress
 		}
 		for j := range spec.Rules {
@@ -79,16 +79,16 @@ func (s Settings) furtherPeers(kind Kind, r *Rule) (more []Peer) {
 }
 
 func isIngress(p Peer) bool {
-	return p.Entity == EntityIngress || (p.Selector != nil && p.Selector.asksForIngress())
+	return p.Entity == EntityIngress || (p.Selector != nil && p.Selector.AsksFor(EntityIngress))
 }
 
-// asksForIngress reports whether s selects the reserved identity ingress by its label, and so no other identity.
-func (s Selector) asksForIngress() bool {
+// AsksFor reports whether s needs the reserved label of an entity, and matches a peer that has only this label.
+func (s Selector) AsksFor(e Entity) bool {
 	asks := func(r requirement) bool {
 		needsLabel := r.op == eventpb.Requirement_IN || r.op == eventpb.Requirement_EXISTS
-		return r.source == SourceReserved && r.key == string(EntityIngress) && needsLabel
+		return r.source == SourceReserved && r.key == string(e) && needsLabel
 	}
-	return slices.ContainsFunc(s.reqs, asks) && s.Matches(ReservedLabels(identityIngress))
+	return slices.ContainsFunc(s.reqs, asks) && s.Matches(reserved(string(e)))
 }
 
 // HasNodeRanges reports whether [Policy.With] has let the rule's CIDRs match nodes.

@@ -94,6 +94,45 @@ func TestWhoIsTheAPIServer(t *testing.T) {
 	}
 }
 
+func TestTheClusterHasItsAPIServer(t *testing.T) {
+	t.Parallel()
+	const (
+		outside, service = "198.51.100.1:6443", "10.96.0.9:443"
+		label            = `[{matchLabels: {"reserved:kube-apiserver": ""}}]`
+		labelledNode     = `[{matchLabels: {"reserved:kube-apiserver": "", "reserved:remote-node": ""}}]`
+	)
+	for _, c := range []struct {
+		rules, peer   string
+		d             abi.Direction
+		before, after bool // the correction
+	}{
+		{"egress: [{toEntities: [cluster]}]", outside, abi.Egress, false, true},
+		{"egress: [{toEntities: [cluster]}]", service, abi.Egress, false, true},
+		{"egress: [{toEntities: [cluster]}]", "198.51.100.2:6443", abi.Egress, false, false},
+		{"ingress: [{fromEntities: [cluster]}]", outside, abi.Ingress, false, true},
+		{"egress: [{toEndpoints: " + label + "}]", outside, abi.Egress, false, true},
+		{"egress: [{toEndpoints: " + labelledNode + "}]", outside, abi.Egress, false, false},
+		{"egress: [{toEntities: [all]}], egressDeny: [{toEntities: [cluster]}]", outside, abi.Egress, true, false},
+	} {
+		h := newHistory(t)
+		h.fact("one", testevent.Endpoint("one", "client", 9))
+		h.correctAPIServers()
+		h.rulesForAll(c.rules)
+		h.apiServers(6443, []byte{198, 51, 100, 1})
+		wantAllowed := func(when string, want bool) {
+			if h.allows(1, c.d, c.peer) != want {
+				t.Errorf("%s, %s, %s: want allowed=%t", c.rules, c.peer, when, want)
+			}
+		}
+		wantAllowed("before the correction", c.before)
+		enabled := &eventpb.CorrectionsEnabled{Corrections: fsm.NameCorrections(fsm.CorrectionClusterAPIServer)}
+		h.admin(&eventpb.Event{Payload: &eventpb.Event_CorrectionsEnabled{CorrectionsEnabled: enabled}})
+		wantAllowed("with the correction", c.after)
+		h.restart()
+		wantAllowed("after a restart", c.after)
+	}
+}
+
 // Tables that follow the API servers equal those of a state that is read from a snapshot.
 func TestAPIServersAreFollowed(t *testing.T) {
 	t.Parallel()

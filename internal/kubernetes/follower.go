@@ -15,7 +15,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"google.golang.org/protobuf/proto"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/fields"
@@ -541,10 +540,11 @@ func (f *Follower) policies(p policyKind, reports *reporter) kind {
 			if admitted != w.event.GetPolicySet() {
 				f.reduced.Store(ref, nil)
 			}
-			if set := policy.StoredPolicy(f.withOuterNodes(admitted)); !ok || !proto.Equal(old.Set, set) {
-				return &eventpb.Event{Payload: &eventpb.Event_PolicySet{PolicySet: set}}
+			set := policy.StoredPolicy(f.withOuterNodes(admitted))
+			if ok && f.keepsVersion(old.Set, set) {
+				return nil
 			}
-			return nil
+			return &eventpb.Event{Payload: &eventpb.Event_PolicySet{PolicySet: set}}
 		},
 	}
 }

@@ -24,6 +24,7 @@ var scopes = map[fsm.Correction]scope{
 	fsm.CorrectionFloatingHostPorts:  {besideHostPorts, toHostPorts},
 	fsm.CorrectionStrictHostFirewall: {inAnyView(selectsNodes), withOwnNode},
 	fsm.CorrectionCIDRsOfNodes:       {hasNodeInCIDR, concat(withNodes, betweenNodes)},
+	fsm.CorrectionClusterAPIServer:   {impliesAPIServer, withAPIServers},
 }
 
 func inAnyView(affects func(*policy.Policy) bool) func(fsm.View) func(*policy.Policy) bool {
@@ -55,6 +56,17 @@ func hasNodeInCIDR(view fsm.View) func(*policy.Policy) bool {
 			return isBlock && slices.ContainsFunc(rule.Peers, hasNode)
 		}
 		return slices.ContainsFunc(p.Specs, func(spec policy.Spec) bool { return slices.ContainsFunc(spec.Rules, concerns) })
+	}
+}
+
+// impliesAPIServer finds the policies with a peer that begins to cover the API servers.
+func impliesAPIServer(view fsm.View) func(*policy.Policy) bool {
+	hasServers := len(view.APIServerAddresses()) > 0
+	implies := func(rule policy.Rule) bool {
+		return slices.ContainsFunc(rule.Peers, func(peer policy.Peer) bool { return peer.ImpliesAPIServer() })
+	}
+	return func(p *policy.Policy) bool {
+		return hasServers && slices.ContainsFunc(p.Specs, func(spec policy.Spec) bool { return slices.ContainsFunc(spec.Rules, implies) })
 	}
 }
 
@@ -100,9 +112,19 @@ func betweenNodes(c *comparison) iter.Seq[pair] {
 	})
 }
 
-func withOutside(c *comparison) iter.Seq[pair] {
-	subjects := slices.DeleteFunc(slices.Concat(c.endpoints, c.nodes), func(p *party) bool { return !p.affected || p.twins > 0 })
-	return bothWays(subjects, c.outsideOf)
+// subjects returns one of each kind of endpoint and node that the correction concerns.
+func (c *comparison) subjects() []*party {
+	return slices.DeleteFunc(slices.Concat(c.endpoints, c.nodes), func(p *party) bool { return !p.affected || p.twins > 0 })
+}
+
+func withOutside(c *comparison) iter.Seq[pair] { return bothWays(c.subjects(), c.outsideOf) }
+
+func withAPIServers(c *comparison) iter.Seq[pair] {
+	var servers []*party
+	for _, addr := range c.view.APIServerAddresses() {
+		servers = append(servers, &party{Party: verdict.PartyAt(c.view, addr), selection: new(selection), name: "API server " + addr.String()})
+	}
+	return bothWays(c.subjects(), func(*party) []*party { return servers })
 }
 
 // toHostPorts yields the host ports that other nodes no longer translate, with each client there.

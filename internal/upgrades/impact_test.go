@@ -11,8 +11,8 @@ import (
 	"github.com/varve-net/varve/log/eventpb"
 )
 
-// cluster has the pod web on n1, and db on n2. db has a host port, and n2 has the further address 192.0.2.77. It has the
-// corrections before x.
+// cluster has the pod web on n1, and db on n2. db has a host port, and n2 has the further address 192.0.2.77. The API server is
+// outside. It has the corrections before x.
 func cluster(t *testing.T, x fsm.Correction, spec string) fsm.View {
 	t.Helper()
 	state := fsm.New("default")
@@ -32,6 +32,13 @@ func cluster(t *testing.T, x fsm.Correction, spec string) fsm.View {
 	w.Node("n2", testevent.Endpoint("n2", "db", 130, func(e *eventpb.EndpointCreated) {
 		e.HostPorts = []*eventpb.HostPort{{Protocol: 6, Port: 443, ContainerPort: 8443}}
 	}))
+	w.Admin(&eventpb.Event{Payload: &eventpb.Event_ServiceSet{ServiceSet: &eventpb.ServiceSet{
+		Ref: &eventpb.ServiceRef{Namespace: "default", Name: "kubernetes"}, Type: eventpb.ServiceType_CLUSTER_IP, Headless: true,
+	}}})
+	w.Admin(&eventpb.Event{Payload: &eventpb.Event_BackendsChanged{BackendsChanged: &eventpb.BackendsChanged{
+		Ref: &eventpb.BackendsRef{Namespace: "default", Name: "kubernetes"}, Service: "kubernetes", Ports: new(eventpb.BackendPorts),
+		Changed: []*eventpb.Backend{{Address: []byte{198, 51, 100, 1}, Ready: true}},
+	}}})
 	manifest := `{apiVersion: cilium.io/v2, kind: CiliumClusterwideNetworkPolicy, metadata: {name: p}, spec: {` + spec + `}}`
 	w.Admin(testevent.Policies(t, manifest)...)
 	return state.View()
@@ -77,6 +84,12 @@ func TestOnlyRealWorkloadsCount(t *testing.T) {
 		{fsm.CorrectionCIDRsOfNodes, web + denies("192.0.2.128/26"), ""},
 		{fsm.CorrectionCIDRsOfNodes, nobody + denies("192.0.2.0/24"), ""},
 		{fsm.CorrectionCIDRsOfNodes, web + "egress: [{toEntities: [world]}], egressDeny: [{toCIDR: [192.0.2.0/24]}]", ""},
+		{
+			fsm.CorrectionClusterAPIServer, web + "egress: [{toEntities: [all]}], egressDeny: [{toEntities: [cluster]}]",
+			"default/web -> API server 198.51.100.1 on 1-65535/TCP",
+		},
+		{fsm.CorrectionClusterAPIServer, web + "egress: [{toEntities: [cluster, kube-apiserver]}]", ""},
+		{fsm.CorrectionClusterAPIServer, nobody + "egress: [{toEntities: [cluster]}]", ""},
 	} {
 		view := cluster(t, c.x, c.spec)
 		digest := view.Digest()

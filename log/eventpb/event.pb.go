@@ -8168,9 +8168,11 @@ type Corrections struct {
 	// A CIDR group cannot be deleted while a deny rule needs it.
 	DeniedGroups bool `protobuf:"varint,17,opt,name=denied_groups,json=deniedGroups,proto3" json:"denied_groups,omitempty"`
 	// The leader notes which nodes enforce an older revision.
-	LaggingNodes  bool `protobuf:"varint,18,opt,name=lagging_nodes,json=laggingNodes,proto3" json:"lagging_nodes,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	LaggingNodes bool `protobuf:"varint,18,opt,name=lagging_nodes,json=laggingNodes,proto3" json:"lagging_nodes,omitempty"`
+	// The entity cluster and the label reserved:kube-apiserver cover an API server outside the nodes.
+	ClusterApiServer bool `protobuf:"varint,19,opt,name=cluster_api_server,json=clusterApiServer,proto3" json:"cluster_api_server,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *Corrections) Reset() {
@@ -8325,6 +8327,13 @@ func (x *Corrections) GetDeniedGroups() bool {
 func (x *Corrections) GetLaggingNodes() bool {
 	if x != nil {
 		return x.LaggingNodes
+	}
+	return false
+}
+
+func (x *Corrections) GetClusterApiServer() bool {
+	if x != nil {
+		return x.ClusterApiServer
 	}
 	return false
 }
@@ -15460,7 +15469,7 @@ const file_log_eventpb_event_proto_rawDesc = "" +
 	"vocabulary\"v\n" +
 	"\x12CorrectionsEnabled\x12=\n" +
 	"\vcorrections\x18\x01 \x01(\v2\x1b.varve.event.v1.CorrectionsR\vcorrections\x12!\n" +
-	"\funless_wider\x18\x02 \x01(\bR\vunlessWider\"\x90\x06\n" +
+	"\funless_wider\x18\x02 \x01(\bR\vunlessWider\"\xbe\x06\n" +
 	"\vCorrections\x12+\n" +
 	"\x11selected_backends\x18\x01 \x01(\bR\x10selectedBackends\x12-\n" +
 	"\x12unchecked_backends\x18\x02 \x01(\bR\x11uncheckedBackends\x12+\n" +
@@ -15482,7 +15491,8 @@ const file_log_eventpb_event_proto_rawDesc = "" +
 	"\x0ecidrs_of_nodes\x18\x0f \x01(\bR\fcidrsOfNodes\x120\n" +
 	"\x14strict_host_firewall\x18\x10 \x01(\bR\x12strictHostFirewall\x12#\n" +
 	"\rdenied_groups\x18\x11 \x01(\bR\fdeniedGroups\x12#\n" +
-	"\rlagging_nodes\x18\x12 \x01(\bR\flaggingNodes\"J\n" +
+	"\rlagging_nodes\x18\x12 \x01(\bR\flaggingNodes\x12,\n" +
+	"\x12cluster_api_server\x18\x13 \x01(\bR\x10clusterApiServer\"J\n" +
 	"\x06Listed\x12&\n" +
 	"\x0fwritten_unix_ns\x18\x01 \x01(\x03R\rwrittenUnixNs\x12\x18\n" +
 	"\amanager\x18\x02 \x01(\tR\amanager\"\x95\x01\n" +

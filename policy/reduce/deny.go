@@ -31,9 +31,6 @@ func widen(at place, rule object, kind string, p *policy.FieldError) (effect str
 	inner := strings.TrimPrefix(p.Path, own+".")
 	besidePorts := item[inner] != nil && inner != "ports" && len(list(item, "ports")) > 0
 	switch {
-	case field == "toPorts" && inner == "endPort" && item["port"] == "0":
-		delete(item, inner)
-		return "this rule denies all ports of the protocol"
 	case field == "toPorts" && besidePorts:
 		delete(item, inner)
 		return "this rule denies the whole ports"
