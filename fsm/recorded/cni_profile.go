@@ -67,8 +67,11 @@ type CNIProfile struct {
 	Labels         []string `json:"labels,omitempty"`
 	// Disabled are those of [NodeSelectors], [L7Proxy] and [ICMPRules] that are off.
 	Disabled []string `json:"disabled,omitempty"`
-	// Minor is that of its version; 0 if its image names none.
+	// PeersAreLocal says that policy-default-local-cluster is set.
+	PeersAreLocal bool `json:"peersAreLocal,omitempty"`
+	// Minor and Patch are those of its version; 0 if its image names none.
 	Minor int `json:"minor,omitempty"`
+	Patch int `json:"patch,omitempty"`
 }
 
 // String returns the line of `varve status`.

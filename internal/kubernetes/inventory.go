@@ -10,6 +10,7 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/tools/clientcmd"
 
@@ -19,7 +20,8 @@ import (
 
 // inventoryKinds are the kinds, by their groups, that may ask something of Cilium, besides input.Ignored.
 var inventoryKinds = map[string][]string{
-	"":                          {"Service", "Namespace"},
+	"":                          {"Service", "Namespace", "Node"},
+	"batch":                     {"CronJob"},
 	"apps":                      {"Deployment", "StatefulSet", "DaemonSet"},
 	"networking.k8s.io":         {"NetworkPolicy", "Ingress", "IngressClass"},
 	"gateway.networking.k8s.io": {"Gateway", "GatewayClass", "HTTPRoute", "GRPCRoute"},
@@ -56,6 +58,7 @@ func Inventory(ctx context.Context, kubeconfig, kubeContext, source string) (*In
 	}
 	v := inventory{client: c, source: source, to: new(Installed), discovery: d}
 	v.settings(ctx)
+	v.peers(ctx)
 	for _, group := range slices.Sorted(maps.Keys(inventoryKinds)) {
 		v.kinds(ctx, group, inventoryKinds[group])
 	}
@@ -110,6 +113,28 @@ func (v inventory) settings(ctx context.Context) {
 		}
 	}
 	v.to.Manifests = append(v.to.Manifests, v.files(configs)...)
+}
+
+// peers adds the pods and backends that the other objects do not stand for: one pod of each other controller, and the
+// EndpointSlices of Services without a selector.
+func (v inventory) peers(ctx context.Context) {
+	pods, _ := v.list(ctx, "", "Pod", "", metav1.ListOptions{
+		LabelSelector: "!controller-revision-hash", FieldSelector: "status.phase!=Succeeded,status.phase!=Failed",
+	})
+	seen := map[types.UID]bool{}
+	v.to.Manifests = append(v.to.Manifests, v.files(slices.DeleteFunc(pods, func(pod unstructured.Unstructured) bool {
+		owner := metav1.GetControllerOfNoCopy(&pod)
+		if owner == nil {
+			return false
+		}
+		isCovered := seen[owner.UID] || pod.GetLabels()["pod-template-hash"] != ""
+		seen[owner.UID] = true
+		return isCovered
+	}))...)
+	lists, _ := v.list(ctx, "discovery.k8s.io", "EndpointSlice", "", metav1.ListOptions{
+		LabelSelector: "endpointslice.kubernetes.io/managed-by!=endpointslice-controller.k8s.io",
+	})
+	v.to.Manifests = append(v.to.Manifests, v.files(lists)...)
 }
 
 func (v inventory) kinds(ctx context.Context, group string, kinds []string) {

@@ -171,7 +171,7 @@ func (s signs) dialect() recorded.CNIProfile {
 	switch d.Name {
 	case recorded.Cilium:
 		s.readCilium(&d, first)
-		d.Minor = first.minor()
+		d.ReadCiliumVersion(strings.Join(first.images, " "))
 	case calico:
 		d.BlocksMatchPods, d.BlocksMatchNodes, d.DeniesOtherProtocols = recorded.Yes, recorded.Yes, recorded.Yes
 		d.SelectsHostPods, d.HidesNodes = recorded.No, s.calicoHasTunnel()
@@ -266,6 +266,7 @@ func (s signs) readCilium(d *recorded.CNIProfile, agent running) {
 		return counts
 	}
 	d.Cluster = cmp.Or(settings["cluster-name"], policy.DefaultName)
+	d.PeersAreLocal = settings["policy-default-local-cluster"] == "true"
 	d.AlwaysIsolates, d.OnlyAudits = has("enable-policy", "always"), has("policy-audit-mode", "true")
 	d.NoHostFirewall, d.JudgesOwnNode = !has("enable-host-firewall", "true"), has("allow-localhost", "policy")
 	if !has(recorded.NodeSelectors, "true") {

@@ -62,7 +62,6 @@ func engines() []engine {
 	return []engine{
 		{
 			name: recorded.Cilium, daemons: "cilium anetd", image: "cilium/cilium:", enforces: recorded.Yes,
-			version: regexp.MustCompile(`cilium:v1\.(\d+)`),
 			reads:   inAllVersions(policy.KindCiliumNetworkPolicy, policy.KindCiliumClusterwideNetworkPolicy, policy.KindClusterNetworkPolicy),
 			source:  "cilium/cilium `pkg/policy`; its settings change this, see below",
 		},

@@ -35,7 +35,7 @@ func TestCiliumsCIDRRulesThatMatchPodsAreReported(t *testing.T) {
 		return input.File{Name: "policy", Text: []byte(text)}
 	}
 	deny := policy("cilium.io/v2", "CiliumNetworkPolicy", "endpointSelector: {}, egressDeny: [{toCIDR: [10.0.0.0/8]}]")
-	block := policy("networking.k8s.io/v1", "NetworkPolicy", "podSelector: {}, ingress: [{from: [{ipBlock: {cidr: 10.0.0.0/8}}]}]")
+	block := policy("networking.k8s.io/v1", "NetworkPolicy", "podSelector: {}, egress: [{to: [{ipBlock: {cidr: 10.0.0.0/8}}]}]")
 	for _, mode := range []string{"pods", "nodes pods"} {
 		data := map[string]string{cidrModeKey: mode}
 		wantLine(t, checkConfigMap(t, data, deny), Lacks, "CiliumNetworkPolicy shop/a uses it")

@@ -91,6 +91,9 @@ settings:
   enable-lb-ipam: enableLBIPAM
   enable-node-selector-labels: nodeSelectorLabels
   enable-policy: policyEnforcementMode
+  labels: labels
+  node-labels: nodeLabels
+  policy-default-local-cluster: clustermesh.policyDefaultLocalCluster
   enable-wireguard: encryption.enabled encryption.type=wireguard
   enable-ztunnel: encryption.enabled encryption.type=ztunnel
   encrypt-node: encryption.nodeEncryption
@@ -296,11 +299,13 @@ rules:
   settings: [metrics, metrics-*, controller-group-metrics, nat-map-stats-*]
   tuning: varve has its own metrics; `varve monitoring manifests` prints dashboards and alerts
 - values: [clustermesh, cluster.id]
-  settings: [clustermesh-*, cluster-id, max-connected-clusters, policy-default-local-cluster]
+  settings: [clustermesh-*, cluster-id, max-connected-clusters]
   tuning: varve connects clusters in its own way; see docs/networking/clustermesh.md
-- values: [etcd, identityAllocationMode, identityChangeGracePeriod, ciliumEndpointSlice, enableCiliumEndpointSlice, annotateK8sNode, wellKnownIdentities, labels, nodeLabels, remoteNodeIdentity, enableCnpStatusUpdates, endpointStatus, enableK8sEndpointSlice, enableK8sEventHandover]
-  settings: [etcd-config, kvstore*, identity-*, ces-*, enable-cilium-endpoint-slice, annotate-k8s-node, enable-well-known-identities, labels, node-labels, enable-remote-node-identity, "*cnp-status*", enable-k8s-endpoint-slice, auto-create-cilium-node-resource]
+- values: [etcd, identityAllocationMode, identityChangeGracePeriod, ciliumEndpointSlice, enableCiliumEndpointSlice, annotateK8sNode, wellKnownIdentities, remoteNodeIdentity, enableCnpStatusUpdates, endpointStatus, enableK8sEndpointSlice, enableK8sEventHandover]
+  settings: [etcd-config, kvstore*, identity-*, ces-*, enable-cilium-endpoint-slice, annotate-k8s-node, enable-well-known-identities, enable-remote-node-identity, "*cnp-status*", enable-k8s-endpoint-slice, auto-create-cilium-node-resource]
   tuning: varve keeps identities, endpoints and nodes in its log
+- {values: [labels], tuning: "policies can select by every label; each one that this changes has its own line"}
+- {values: [nodeLabels], usedBy: [fromNodes, toNodes], lacks: "policies can select nodes by every label, also by those that this leaves out; check them"}
 - values: [k8sClientRateLimit, k8sClientExponentialBackoff, apiRateLimit, k8s.requireIPv4PodCIDR, k8s.requireIPv6PodCIDR, k8sServiceHostRef, k8sServiceLookupConfigMapName, k8sServiceLookupNamespace, waitForKubeProxy, ipam.ciliumNodeUpdateRate, ipam.multiPoolPreAllocation, ipam.installUplinkRoutesForDelegatedIPAM, ipam.nodeSpec, ipam.operator.externalAPILimitBurstSize, ipam.operator.externalAPILimitQPS]
   settings: [k8s-client-*, api-rate-limit, k8s-require-*, ipam-*, limit-ipam-api-*, install-uplink-routes-for-delegated-ipam]
   tuning: one node follows Kubernetes for all

@@ -118,11 +118,12 @@ func (in Installation) check(chart *chart, known *knowledge) *Report {
 	r := &Report{Lines: []Line{}, PassedOver: map[string]int{}}
 	t := s.translate()
 	r.Lines = append(r.Lines, t.lines...)
-	objects := objectCheck{report: r, translation: t, usage: u, preview: in.Preview}
+	objects := objectCheck{report: r, translation: t, usage: u, packets: newPackets(t), preview: in.Preview}
 	in.eachObject(objects.check, func(l Line) { r.Lines = append(r.Lines, l) })
 	for i, usedBy := range t.usedBy {
 		r.Lines[i] = u.settle(r.Lines[i], usedBy, complete)
 	}
+	r.Lines = withDifferences(r.Lines, objects.packets.compare())
 	if u.needsEntity {
 		r.Lines = append(r.Lines, u.entityLine(t))
 	}

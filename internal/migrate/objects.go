@@ -22,6 +22,7 @@ type objectCheck struct {
 	report      *Report
 	translation *translation
 	usage       *usage
+	packets     *packets
 	preview     func(manifest []byte, cluster string) *kubernetes.Outlook
 }
 
@@ -34,6 +35,7 @@ func (c objectCheck) check(place Line, o input.Object) {
 		return
 	}
 	c.usage.add(o, c.translation)
+	c.packets.addObject(place, o)
 	lines := slices.Concat(c.byKind(place, o), annotations(place, o))
 	if len(lines) == 0 && o.Class == input.Service && o.Kind == "Service" {
 		lines = append(lines, place.with(Carries, ""))
@@ -125,8 +127,9 @@ func (c objectCheck) previewed(place Line, o input.Object) (lines []Line) {
 	if outlook.Switch != "" && c.translation.found && !c.translation.switchedOn(outlook.Switch) {
 		lines = append(lines, place.with(Tuning, "it does nothing while "+outlook.Switch+" is off"))
 	}
-	if outlook.Policy != nil { // in Cilium, such an entry does nothing either
-		for _, w := range advise.AliasWarnings(outlook.Policy, c.usage.externalNames) {
+	if outlook.Policy != nil {
+		c.packets.addPolicy(place, outlook.Policy, manifest)
+		for _, w := range advise.AliasWarnings(outlook.Policy, c.usage.externalNames) { // in Cilium, such an entry does nothing either
 			outlook.Warnings = append(outlook.Warnings, w.String())
 		}
 	}

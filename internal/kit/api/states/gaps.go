@@ -53,6 +53,7 @@ func GapsAbout(ctx context.Context, p *past.Past, a *verdict.Answer, askedNS int
 			labels = slices.Concat(labels, r.hostPod(), r.ignoredLabel())
 		}
 	}
+	gaps = append(gaps, ciliumGaps(view, d, answers)...)
 	found := append(finding.Of(gaps...), labels...)
 	return append(all, found[:min(len(found), 1)]...)
 }
