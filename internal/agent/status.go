@@ -60,7 +60,7 @@ var statusOrder = strings.Fields(
 	retention tunnel nodes host groups clustermesh apiserver epoch
 	datapath encryption archive parquet jetstream ip-masq-agent dns proxies services host-ports backends
 	masquerade nat sockops features netfilter role voters
-	objects owners secrets backup copies drop-events`)
+	objects owners secrets backup copies packets drop-events`)
 
 // inOrder sorts checks by statusOrder. The server has some of its own (internal/kit/api/health).
 func inOrder(checks []server.Check) []server.Check {

@@ -29,6 +29,8 @@ func answerOf(view fsm.View, found *Investigation, j states.Judgement) *varvev1.
 		explanation = finding.Without(explanation, finding.Rule, finding.Failure)
 	case w.Evidence.Failing && !isRecorder && j.Result != verdict.ResultSomeMembers: // the agent knows what the client experiences
 		w.Outcome = found.Outcome.String()
+	case finding.Has(explanation, finding.PacketsPass): // the packets outrank the policies
+		w.Outcome = states.Undecided
 	case j.Outcome == states.Allowed && len(found.Evidence.Silent) > 0: // the connection may fail there
 		explanation = slices.DeleteFunc(explanation, func(f finding.Finding) bool { return finding.KindOf(f) == string(finding.FlowsMissing) })
 		explanation = append(explanation, finding.Gap{Kind: finding.EvidenceMissing, Nodes: found.Evidence.Silent})
@@ -51,7 +53,7 @@ func FlowAnswer(view fsm.View, why *Why, j states.Judgement) *varvev1.WhyRespons
 
 // FillAnswer gives a report its first line, causes and remedies, and fills the fields of the response from it.
 func FillAnswer(w *varvev1.WhyResponse, r finding.Report) {
-	first := headline(w, r.Findings)
+	first := headline(w, r)
 	changes := slices.DeleteFunc(finding.In(r.Findings, finding.Cause), followsFromResponse)
 	if !finding.Has(changes, finding.AfterGap) || len(w.Diagnosis.GetCauses()) > 0 {
 		changes = slices.Concat(answerCauses(w, first.TimeNS), foundLate(w), changes)
@@ -97,14 +99,18 @@ func ExplainAnswer(e *varvev1.ExplainTrafficResponse, more ...finding.Finding) {
 }
 
 // headline says what the client experiences, and since when.
-func headline(w *varvev1.WhyResponse, all []finding.Finding) finding.Outcome {
-	asked, _ := finding.First[finding.Outcome](all)
+func headline(w *varvev1.WhyResponse, r finding.Report) finding.Outcome {
+	asked, _ := finding.First[finding.Outcome](r.Findings)
 	f := finding.Outcome{Kind: finding.AtState, Link: asked.Link, Word: w.Outcome, Revision: log.Revision(w.Revision)}
 	f.Client, f.Server = cmp.Or(f.Client, w.From.GetName()), cmp.Or(f.Server, w.To.GetName())
 	f.Port = cmp.Or(f.Port, w.Port)
 	switch {
-	case w.Evidence.GetFailing() && w.Outcome == states.Allowed:
+	case w.Evidence.GetFailing() && w.Outcome != states.Denied:
 		f.Kind, f.TimeNS = finding.Failing, failingSince(w)
+	case finding.Has(r.Gaps, finding.PacketsPass):
+		f.Kind = finding.Passing
+	case finding.Has(r.Gaps, finding.RepliesMissing):
+		f.Kind = finding.WithoutReplies
 	case w.Flip != nil && w.Outcome != states.Undecided:
 		f.Kind, f.TimeNS = finding.Since, w.Flip.TimeUnixNs
 	}

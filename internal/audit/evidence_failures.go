@@ -143,7 +143,9 @@ func (s *SeenEvidence) failureOf(rows []row) failure {
 		if f.finding == Unanswered && !r.AtServer { // other nodes may get through
 			workedNS = s.workedFor(r, &h)
 		}
-		if r.FailingSinceNS > max(workedNS, s.q.SinceNS) {
+		// Another CNI may never have followed a repair. Then the connection has failed since before it.
+		neverMended := f.finding == Dropped && f.reason.ByPolicy() && r.node == recorded.Node
+		if r.FailingSinceNS > workedNS && (neverMended || r.FailingSinceNS > s.q.SinceNS) {
 			f.sinceNS = min(f.sinceNS, r.FailingSinceNS)
 		}
 	}
@@ -199,7 +201,8 @@ func (s *SeenEvidence) isUnexpected(r row) bool {
 	checksRequests := func(a *verdict.Answer) bool {
 		return a.Egress.Requests != nil || a.Ingress.Requests != nil || a.Egress.DNSRules != nil
 	}
-	return s.isExact(r) && r.Dropped.LastNS > s.q.SinceNS+enforceTime && !slices.ContainsFunc(verdict.Backends(s.q.Answer), checksRequests)
+	isLate := r.Dropped.LastNS > s.q.SinceNS+enforceTime && !s.isOutdated(r.Dropped.LastNS)
+	return s.isExact(r) && isLate && !slices.ContainsFunc(verdict.Backends(s.q.Answer), checksRequests)
 }
 
 // isExact reports whether the verdict is about all connections of a row.
@@ -220,6 +223,7 @@ func (s *SeenEvidence) passedAnyway() (row, bool) {
 		if a.Result != verdict.ResultPolicy || r.role != roleCurrent {
 			continue
 		}
+		later = later && (r.node != recorded.Node || s.stillPasses(r))
 		if denied && later && s.isExact(r) {
 			return r, true
 		}

@@ -27,6 +27,8 @@ type EvidenceRequest struct {
 	// The verdict has been the same since this revision and time.
 	Since   log.Revision
 	SinceNS int64
+	// Reversed says that the connection had the opposite verdict before that.
+	Reversed bool
 	// UntilNS ends the period. Present says that it is now.
 	UntilNS int64
 	Present bool

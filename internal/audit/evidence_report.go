@@ -97,7 +97,7 @@ func (s *SeenEvidence) Report() *EvidenceReport {
 		what, why := s.explain(f)
 		r.Fail(what, min(f.sinceNS, cmp.Or(r.FailingSinceNS, f.sinceNS)), why)
 		r.FailedNS, r.Failed = f.last.LastNS, f.endpoint
-		r.Disagrees = f.finding == Dropped && f.reason.ByPolicy()
+		r.Disagrees = f.finding == Dropped && f.reason.ByPolicy() && !s.isInDelay(s.q.UntilNS)
 		// A connection that may not have arrived says nothing about its server.
 		if what != Dropped && !s.isLost(f) && !s.hasAnswered(f.server) {
 			r.wrong = append(r.wrong, f.server.workload())
@@ -110,13 +110,7 @@ func (s *SeenEvidence) Report() *EvidenceReport {
 		r.Explain(s.share)
 	}
 	if passed, ok := s.passedAnyway(); ok {
-		f := finding.PassesDenied{TimeNS: passed.Answered.LastNS}
-		f.Server, f.Port = serverAndPort(passed.Pod, passed.Server)
-		if !recorded.Log(s.q.View) {
-			f.Nodes = s.Nodes()
-		}
-		r.Disagrees = true
-		r.Explain(f)
+		s.addPassing(r, passed)
 	}
 	if fault, ok := s.brokenPath(); ok && !r.Failing && s.q.Answer.Allowed() {
 		r.Fail(findingOf(fault), 0, fault)
@@ -145,6 +139,8 @@ func (s *SeenEvidence) explain(f failure) (EvidenceFinding, finding.Finding) {
 	isOutside := f.endpoint == nil || f.endpoint.Cluster() != ""
 	answersOthers := s.lastAnswer(f.at) > f.sinceNS+clockSlack
 	switch {
+	case f.finding == Dropped && f.reason.ByPolicy() && s.isInDelay(s.q.UntilNS):
+		return Dropped, about(finding.CNIStillDrops)
 	case f.finding == Dropped && f.reason.ByPolicy() && f.node == recorded.Node:
 		return Dropped, about(finding.CNIDrops)
 	case f.finding == Dropped:
@@ -335,7 +331,9 @@ func (s *SeenEvidence) counts(sum *EvidenceGroup, worked flows.Tally, rows []row
 		counts.Kind = finding.CountsThenFailure
 	}
 	all := finding.Of(counts)
-	if sum.Opened > settled {
+	if s.lacksReplies(sum) {
+		all = append(all, finding.Gap{Kind: finding.RepliesMissing})
+	} else if sum.Opened > settled {
 		all = append(all, finding.Unsettled)
 	}
 	if a.Request != nil || a.ServerName != "" || a.DNSName != "" {

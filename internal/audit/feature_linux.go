@@ -4,6 +4,7 @@ import (
 	"context"
 	"net/http"
 
+	"github.com/varve-net/varve/internal/flows"
 	"github.com/varve-net/varve/internal/kit/api/access"
 	"github.com/varve-net/varve/internal/kit/node"
 	"github.com/varve-net/varve/internal/kit/setting"
@@ -18,7 +19,7 @@ func (Feature) Agent() node.Hooks {
 		Metrics:  a.declareSeries,
 		Scrape:   a.scrape,
 		Steps:    node.Steps{Serve: reportDrops},
-		Recorder: node.Steps{Serve: reportDrops},
+		Recorder: node.Steps{Serve: serveRecorder},
 	}
 }
 
@@ -30,6 +31,16 @@ type agent struct {
 func checkSettings(c *node.Config, p *setting.Problems) {
 	p.Refuse(c.DropEvents != nil && c.FlowStoreMaxBytes == 0,
 		"hubble-drop-events: it needs the flow record; leave out flow-store-max-bytes=0")
+}
+
+func serveRecorder(ctx context.Context, n *node.Agent) error {
+	if store := n.Use[*flows.Store](); store != nil {
+		n.AddStatusLine("packets", func(ctx context.Context) (string, error) {
+			s := n.Served().Use[*OutageService]()
+			return packetsCheck{flows: store, view: n.Log.View, now: s.Records.Now, why: s.Why}.run(ctx)
+		})
+	}
+	return reportDrops(ctx, n)
 }
 
 func reportDrops(_ context.Context, n *node.Agent) error {

@@ -152,6 +152,7 @@ func (in *inquiry) gather(ctx context.Context, a *Auditor, w *Why, view fsm.View
 	}
 	if w.Flip != nil {
 		in.question.Since, in.question.SinceNS = w.Flip.Revision, w.Flip.TimeNS
+		in.question.Reversed = w.Flip.Before != Absent
 	}
 	in.seen, err = GatherEvidence(ctx, in.Flows, in.question)
 	if err != nil {

@@ -9,6 +9,7 @@ import (
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/fsm/recorded"
 	"github.com/varve-net/varve/internal/kit/past"
 	"github.com/varve-net/varve/internal/kit/peerref"
 	"github.com/varve-net/varve/internal/kit/workload"
@@ -33,6 +34,11 @@ func (x *examiner) explain(ctx context.Context, l *varvev1.LinkHistory, r *varve
 		if err != nil {
 			return nil, err
 		}
+		if b.isDelayed() {
+			if mended, err := x.beforeDelay(ctx, l, r); mended != nil || err != nil {
+				return mended, err
+			}
+		}
 		if isLookup(l) && b != nil && b.cause == nil {
 			if mended, err := x.beforeRepair(ctx, l, r); mended != nil || err != nil {
 				return mended, err
@@ -56,6 +62,9 @@ func (x *examiner) explainEnded(ctx context.Context, l *varvev1.LinkHistory, r *
 		if mended, err := x.beforeRepair(ctx, l, r); mended != nil || err != nil {
 			return mended, err
 		}
+	}
+	if mended, err := x.beforeDelay(ctx, l, r); mended != nil || err != nil {
+		return mended, err
 	}
 	if !r.ByLog && !r.Silent && waitsLong(r) {
 		b, err := x.ask(ctx, l, r, r.RecoveredUnixNs-clockSlack)
@@ -88,9 +97,35 @@ func (x *examiner) explainEnded(ctx context.Context, l *varvev1.LinkHistory, r *
 }
 
 // beforeRepair returns the link of a run whose cause was undone shortly before its last failure, or nil. A DNS server keeps a
-// negative response for some time, and another CNI is slow to follow a change.
+// negative response for some time.
 func (x *examiner) beforeRepair(ctx context.Context, l *varvev1.LinkHistory, r *varvev1.FailureRun) (*broken, error) {
-	b, err := x.ask(ctx, l, r, max(r.FromUnixNs, r.LastUnixNs-longestLinger))
+	return x.deniedAt(ctx, l, r, max(r.FromUnixNs, r.LastUnixNs-negativeTTL))
+}
+
+// beforeDelay returns the link of a run whose last drop another CNI has made while it had not followed a repair yet, or nil.
+// All its drops may come after the repair, since the CNI has followed the cause late too.
+func (x *examiner) beforeDelay(ctx context.Context, l *varvev1.LinkHistory, r *varvev1.FailureRun) (*broken, error) {
+	if !r.ByLog || !recorded.Log(x.States.Log.View()) {
+		return nil, nil
+	}
+	req, err := x.question(ctx, l, r, r.LastUnixNs)
+	if req == nil {
+		return nil, err
+	}
+	then, err := x.WhyByLog(ctx, req, r.LastUnixNs)
+	if err != nil || isDenied(then) {
+		return nil, ignoreAbsent(err)
+	}
+	repair := then.Flip
+	if repair.GetBefore() != Denied.String() || r.LastUnixNs > repair.TimeUnixNs+cniDelay {
+		return nil, nil
+	}
+	return x.deniedAt(ctx, l, r, repair.TimeUnixNs-1)
+}
+
+// deniedAt returns the link of an ended run if a known cause denied it at a time, or nil.
+func (x *examiner) deniedAt(ctx context.Context, l *varvev1.LinkHistory, r *varvev1.FailureRun, atNS int64) (*broken, error) {
+	b, err := x.ask(ctx, l, r, atNS)
 	if b == nil || b.cause == nil || !isDenied(b.why) {
 		return nil, err
 	}

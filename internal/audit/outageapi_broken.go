@@ -110,6 +110,11 @@ func (b *broken) links() []*varvev1.BrokenLink {
 	return append([]*varvev1.BrokenLink{b.BrokenLink}, b.others...)
 }
 
+// isDelayed reports whether another CNI drops the link, but may only be late. b may be nil.
+func (b *broken) isDelayed() bool {
+	return b != nil && finding.Has(finding.Decode(b.why.Findings...), finding.CNIStillDrops)
+}
+
 // explainsSilence reports whether the client would fail without a flow, or its node has lost the server's.
 func (b *broken) explainsSilence() bool {
 	lostService := b.why.Reason == string(verdict.ResultNoService) || b.why.Reason == string(verdict.ResultNoBackend)

@@ -22,8 +22,8 @@ const (
 	monitorLag  = int64(2 * time.Minute)
 	// outageClockSlack is how far the time of a flow may be from that of the event behind it.
 	outageClockSlack = int64(time.Second)
-	// longestLinger is how long after its repair a cause may still make connections fail.
-	longestLinger = int64(40 * time.Second)
+	// negativeTTL is how long after a repair a DNS server may still give its negative response.
+	negativeTTL = int64(40 * time.Second)
 	// maxExamined limits the links of one answer, and maxGuessed those of one client that have only failed in the period.
 	maxExamined = 1024
 	maxGuessed  = 16

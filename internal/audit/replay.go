@@ -149,7 +149,7 @@ func (r *replayRun) run(ctx context.Context, toNS int64) error {
 					return err
 				}
 			}
-			if err := r.judge(&r.flows[0]); err != nil {
+			if err := r.judge(ctx, &r.flows[0]); err != nil {
 				return fmt.Errorf("revision %d: %w", r.flows[0].revision, err)
 			}
 			r.flows = r.flows[1:]

@@ -71,7 +71,8 @@ type NodeQuery struct {
 	OnlyChange bool
 	// Now judges all flows only in the newest state. The result then has what applying the Override would do.
 	Now bool
-	// AgainstRecord ignores Override, and reports the connections whose recorded verdict the policies do not give.
+	// AgainstRecord ignores Override, and reports the connections whose recorded verdict the policies do not give. It skips
+	// those that have still got the earlier verdict within [recorded.CNIDelay] after a change.
 	AgainstRecord bool
 	// Progress, if set, is told now and then how many distinct flows were judged, of those that were found so far.
 	Progress func(judged, found int)
@@ -286,7 +287,7 @@ func (r *replayRun) explained(f *flowCount, q *verdict.Question, was *sides) boo
 }
 
 // judge compares the real verdict on a flow with the one under the PolicyOverride.
-func (r *replayRun) judge(f *flowCount) error {
+func (r *replayRun) judge(ctx context.Context, f *flowCount) error {
 	if r.connection != nil {
 		return r.describe(f, true)
 	}
@@ -301,8 +302,7 @@ func (r *replayRun) judge(f *flowCount) error {
 		return nil
 	}
 	if r.againstRecord {
-		r.compareWithRecord(f, &q, was)
-		return nil
+		return r.compareWithRecord(ctx, f, &q, was)
 	}
 	r.remember(f, &q, was)
 	if r.now.supersedes(f) {
@@ -331,21 +331,26 @@ func (r *replayRun) judge(f *flowCount) error {
 }
 
 // compareWithRecord reports a connection whose recorded verdict differs from that of the real policies.
-func (r *replayRun) compareWithRecord(f *flowCount, q *verdict.Question, real sides) {
-	if r.requests.all[f.request].Protocol != "" || f.revoked {
+func (r *replayRun) compareWithRecord(ctx context.Context, f *flowCount, q *verdict.Question, real sides) (err error) {
+	found := flowResult{was: f.outcome(), is: real.outcome(), by: real}
+	skips := r.requests.all[f.request].Protocol != "" || f.revoked
+	if !skips && found.differs() {
+		skips, err = r.isDelayed(ctx, f)
+	}
+	if skips || err != nil {
 		r.out.Skipped += f.events
 		r.share(ShareKey{}).Events += f.events
-		return
+		return err
 	}
 	r.count(r.shareOf(f, q), f)
-	found := flowResult{was: f.outcome(), is: real.outcome(), by: real}
-	if found.was == found.is {
-		return
+	if !found.differs() {
+		return nil
 	}
 	if egress := real[policy.Egress]; egress.ByName && !egress.Allowed {
 		found.undecided(missingDNSResponses)
 	}
 	r.addFinding(f, q, &found, "")
+	return nil
 }
 
 // evaluate compares the verdicts of both states on a flow.

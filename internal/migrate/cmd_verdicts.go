@@ -12,6 +12,7 @@ import (
 	"connectrpc.com/connect"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/fsm/recorded"
 	"github.com/varve-net/varve/internal/kit/cli/connection"
 	"github.com/varve-net/varve/internal/kit/cli/human"
 	"github.com/varve-net/varve/verdict/finding"
@@ -68,8 +69,9 @@ func verdictLines(r *varvev1.AuditReplayResponse) (lines []Line) {
 	case r.Flows == 0 && !finding.Has(gaps, finding.NothingRecorded):
 		add(Unknown, "", "no connection is recorded; start the recorder with --hubble or --hubble-file")
 	case same > 0:
-		add(Carries, "", "%d connections %s get the same verdict; HTTP requests and DNS queries are not compared",
-			same, period(fromNS, r.ToUnixNs))
+		add(Carries, "", "%d connections %s get the same verdict; HTTP requests and DNS queries are not compared, "+
+			"nor connections that still got the earlier verdict up to %.0f s after a change",
+			same, period(fromNS, r.ToUnixNs), recorded.CNIDelay.Seconds())
 	}
 	return lines
 }

@@ -14,16 +14,18 @@ type ServerFault struct {
 
 // Kinds of ServerFault.
 var (
-	NoListener    = variant[ServerFault]("no-listener")
-	Rejected      = variant[ServerFault]("rejected")
-	Stranger      = variant[ServerFault]("stranger")
-	MuteServer    = variant[ServerFault]("mute-server")
-	NoReply       = variant[ServerFault]("no-reply")
-	CNIDrops      = variant[ServerFault]("cni-drops")
-	RefusesSome   = variant[ServerFault]("refuses-some")
-	IgnoresSome   = variant[ServerFault]("ignores-some")
-	Stalls        = variant[ServerFault]("stalls")
-	StopsReplying = variant[ServerFault]("stops-replying")
+	NoListener     = variant[ServerFault]("no-listener")
+	Rejected       = variant[ServerFault]("rejected")
+	Stranger       = variant[ServerFault]("stranger")
+	MuteServer     = variant[ServerFault]("mute-server")
+	NoReply        = variant[ServerFault]("no-reply")
+	CNIDrops       = variant[ServerFault]("cni-drops")
+	CNIStillDrops  = variant[ServerFault]("cni-still-drops")
+	CNIStillPasses = variant[ServerFault]("cni-still-passes")
+	RefusesSome    = variant[ServerFault]("refuses-some")
+	IgnoresSome    = variant[ServerFault]("ignores-some")
+	Stalls         = variant[ServerFault]("stalls")
+	StopsReplying  = variant[ServerFault]("stops-replying")
 )
 
 func (f ServerFault) say(Clock) statement {
@@ -49,6 +51,10 @@ func (f ServerFault) say(Clock) statement {
 			"and never acknowledged. Perhaps the path loses large packets, or a firewall has begun to drop them.", dialled)
 	case StopsReplying:
 		return Failure.says(f.Kind, "%s has stopped replying to a UDP socket, which still sends requests.", dialled)
+	case CNIStillDrops:
+		return Failure.says(f.Kind, "The cluster's CNI still drops the packets, for a policy. It may not have followed the last change yet.")
+	case CNIStillPasses:
+		return Failure.says(f.Kind, "%s still answers. The cluster's CNI may not have followed the last change yet.", dialled)
 	case CNIDrops:
 		return Failure.says(f.Kind, "The packets disagree with the verdict: the cluster's CNI has dropped them, for a policy.")
 	}

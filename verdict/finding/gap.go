@@ -127,6 +127,9 @@ var (
 	MayBeIgnored       = gap("policy-may-be-ignored", func(g Gap, _ Clock) string {
 		return sentence("The answer rests on %s, which may not be enforced%s.", cmp.Or(g.Policy, "a policy"), maybe(": %s", g.Detail))
 	})
+	PacketsPass    = gap("packets-pass", explained("The policies deny it, but the cluster's CNI has let the last connection pass"))
+	RepliesMissing = gap("replies-missing",
+		explained("Hubble has shown these connections, and no reply. They fail, or a filter leaves out the replies"))
 	UnreadSettings = gap("unread-settings", func(g Gap, _ Clock) string {
 		return sentence("%s may decide otherwise%s.", g.Name, maybe(": %s", g.Detail))
 	})

@@ -34,6 +34,9 @@ var (
 	Since   = variant[Outcome]("since")
 	AtState = variant[Outcome]("at-state")
 	Failing = variant[Outcome]("failing")
+	// Passing and WithoutReplies come with the gaps PacketsPass and RepliesMissing.
+	Passing        = variant[Outcome]("passing")
+	WithoutReplies = variant[Outcome]("without-replies")
 )
 
 func (f Outcome) say(c Clock) statement {
@@ -42,6 +45,10 @@ func (f Outcome) say(c Clock) statement {
 		return Headline.says(f.Kind, "%s since %s: %s", f.Word, c.time(f.TimeNS), Text(f.Link))
 	case Failing:
 		return Headline.says(f.Kind, "%s, but failing%s: %s", f.Word, maybe(" since %s", c.time(f.TimeNS)), Text(f.Link))
+	case Passing:
+		return Headline.says(f.Kind, "%s, but passing against the policies: %s", f.Word, Text(f.Link))
+	case WithoutReplies:
+		return Headline.says(f.Kind, "%s, but no reply is recorded: %s", f.Word, Text(f.Link))
 	}
 	return Headline.says(f.Kind, "%s at %s: %s", f.Word, revisions(f.Revision), Text(f.Link))
 }

@@ -20,7 +20,7 @@ import (
 // reportOf returns the report of an answer.
 func reportOf(w *varvev1.WhyResponse) finding.Report {
 	r := finding.DecodeReport(w.Findings, w.Doubts)
-	r.Broken = w.Outcome == "denied" || (w.Outcome == "allowed" && w.Evidence.GetFailing())
+	r.Broken = w.Outcome == "denied" || w.Evidence.GetFailing()
 	return r
 }
 

@@ -29,6 +29,14 @@ export interface Answer {
   flip?: Flip;
   diagnosis?: Diagnosis;
   evidence?: Evidence;
+  /** contradiction is set if the packets say something else than the outcome does. */
+  contradiction?: Contradiction;
+}
+
+/** Contradiction has the kind of the first line of `varve audit why`, and what the packets did. */
+export interface Contradiction {
+  kind: "passing" | "without-replies" | "failing";
+  text: string;
 }
 
 /** Evidence is what the flow records have of the connections in a question. */
@@ -133,6 +141,14 @@ function evidence(e: Json): Evidence {
   };
 }
 
+function contradiction(why: Json): Contradiction | undefined {
+  const all = list(why.findings).filter((f) => f.brief);
+  const kind = all.find((f) => f.part === "headline")?.kind;
+  const isPlainFailure = why.outcome === "allowed" && !why.evidence?.disagrees; // the panel begins with that anyway
+  if (kind !== "passing" && kind !== "without-replies" && (kind !== "failing" || isPlainFailure)) return undefined;
+  return { kind, text: all.filter((f) => f.part === "failure" || f.kind === "replies-missing").map((f) => f.text).join(" ") };
+}
+
 export function answer(why: Json): Answer {
   return {
     outcome: why.outcome ?? "",
@@ -146,6 +162,7 @@ export function answer(why: Json): Answer {
     flip: why.flip && flip(why.flip),
     diagnosis: why.diagnosis && diagnosis(why.diagnosis),
     evidence: why.evidence && evidence(why.evidence),
+    contradiction: contradiction(why),
   };
 }
 

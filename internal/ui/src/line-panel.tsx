@@ -35,6 +35,9 @@ const chips = {
   gone: "Gone",
 };
 
+/** packetChips replace the others if the packets contradict the outcome. */
+const packetChips = { passing: "✕ Passes against the policies", "without-replies": "No reply is recorded", failing: "✕ Fails" };
+
 /** chipOf calls a way allowed only if the log allows it at the slider's moment. The flows show only what was. */
 function chipOf(way: Way, e?: Explanation, outcome?: string): keyof typeof chips {
   const standing = standingOf(way);
@@ -54,14 +57,16 @@ export function LinePanel({ line, way: recorded }: { line: Line; way: Way }) {
   const way = corrected(recorded, e);
   const isDenied = present?.outcome === "denied";
   const chip = chipOf(way, e, isDenied || worstOf(results).status === "current" ? present?.outcome : undefined);
+  const packets = present?.contradiction;
   const refusal = way.listed?.link.refusal ?? (e ? e.refusal : way.refusal);
   const diagnosis = present ? present.diagnosis : e?.ended ? undefined : e?.diagnosis;
   const commands = way.listed?.outage.commands.length ? way.listed.outage.commands : (present?.diagnosis?.commands ?? []);
   return (
     <>
-      <div class="top"><span class={`chip ${chip}`}>{chips[chip]}</span><Close /></div>
+      <div class="top"><span class={`chip ${packets ? "failing" : chip}`}>{packets ? packetChips[packets.kind] : chips[chip]}</span><Close /></div>
       <h1><Name of={line.from} /> → <Name of={line.to} /></h1>
       <Freshness of={results} />
+      {packets && <p id="contradiction" class="note">{packets.text}</p>}
       {refusal && <p class="refusal"><b>{headline({ ...way, refusal }, isDenied || way.listed !== undefined)}.</b></p>}
       <p id="cause">{story(way, e, present)}</p>
       <Remedy commands={commands} />
