@@ -15,15 +15,36 @@ import (
 func (d *CNIProfile) Coverage(view fsm.View) func(node string) bool {
 	hosts := map[string]bool{}
 	for _, daemon := range d.Daemons {
-		namespace, name, _ := strings.Cut(daemon, "/")
+		namespace, _, _ := strings.Cut(daemon, "/")
 		for w := range view.WorkloadsIn(namespace) {
-			// A pod of cilium-envoy is none of cilium.
-			if suffix, ok := strings.CutPrefix(w.Ref.Name, name+"-"); ok && !strings.Contains(suffix, "-") {
+			if d.IsEnginePod(w.Ref) {
 				hosts[w.Labels[HostLabel]] = true
 			}
 		}
 	}
 	return func(node string) bool { return d.Enforces == Yes && (len(d.Daemons) == 0 || hosts[HostValue(node)]) }
+}
+
+// IsEnginePod reports whether a pod belongs to one of the CNI's DaemonSets.
+func (d *CNIProfile) IsEnginePod(pod fsm.EndpointRef) bool {
+	return slices.ContainsFunc(d.Daemons, func(daemon string) bool {
+		namespace, name, _ := strings.Cut(daemon, "/")
+		suffix, ok := strings.CutPrefix(pod.Name, name+"-")
+		return ok && pod.Namespace == namespace && !strings.Contains(suffix, "-") // a pod of cilium-envoy is none of cilium
+	})
+}
+
+// NoOwnerLabel marks a pod without owner references, if that matters to the CNI.
+const NoOwnerLabel = "in.varve.net/no-owner"
+
+// Skips reports whether the CNI may apply no policy to a pod, on whichever node. The pod may be nil.
+func (d *CNIProfile) Skips(pod *fsm.Endpoint) bool {
+	return d.NeedsOwner && pod != nil && pod.Labels[NoOwnerLabel] != ""
+}
+
+// WhySkipped returns the reason for the pods that the CNI [CNIProfile.Skips].
+func (d *CNIProfile) WhySkipped() string {
+	return d.Name + " applies policies only to pods with an owner"
 }
 
 // UncoveredNodes returns, sorted, the nodes with pods on which nothing is known to enforce policies. It is empty without policies.
@@ -63,9 +84,12 @@ const (
 	ICMPRules     = "enable-icmp-rules"
 )
 
-// MayIgnore says why the CNI may not enforce a policy of the log; "" if it does.
+// MayIgnore says why the CNI may not enforce a policy; "" if it does.
 func (d *CNIProfile) MayIgnore(p *policy.Policy) string {
 	kind := policy.KindName(p.Ref.Kind)
+	if slices.Contains(d.IgnoredKinds, kind) { // only a proposed policy can have such a kind
+		return "the CNI does not read the kind " + kind
+	}
 	if slices.Contains(d.UnknownKinds, kind) || (d.Name == "" && p.Ref.Kind != policy.KindNetworkPolicy) {
 		return "it is not known whether the CNI reads the kind " + kind
 	}

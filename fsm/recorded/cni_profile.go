@@ -55,6 +55,8 @@ type CNIProfile struct {
 	UnknownKinds []string `json:"unknownKinds,omitempty"`
 	// ClosesUnselected says that it may deny the connections of a pod that no policy selects.
 	ClosesUnselected bool `json:"closesUnselected,omitempty"`
+	// NeedsOwner says that it may apply no policy to a pod without an owner. Such pods then have [NoOwnerLabel].
+	NeedsOwner bool `json:"needsOwner,omitempty"`
 	// CalicoV3 says that Calico keeps its objects in the group projectcalico.org.
 	CalicoV3 bool `json:"calicoV3,omitempty"`
 

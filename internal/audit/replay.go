@@ -74,7 +74,8 @@ type groupKey struct {
 // replayRun is the state of one replay.
 type replayRun struct {
 	*Auditor
-	againstRecord bool // as in NodeQuery
+	againstRecord bool         // as in NodeQuery
+	cni           *cniCoverage // nil: each denial is enforced
 	node          string
 	override      PolicyOverride
 	sockets       []flows.Key // [NodeQuery.Sockets]

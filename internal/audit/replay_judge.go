@@ -27,6 +27,7 @@ const (
 	missingAudit          = "verdict without audit mode"
 	missingEvents         = "events that were lost"
 	missingRoom           = "room for more groups"
+	missingEnforcement    = "proof that the CNI enforces the denial"
 	missingClient         = "address of the client"
 )
 

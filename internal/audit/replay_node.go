@@ -74,6 +74,8 @@ type NodeQuery struct {
 	// AgainstRecord ignores Override, and reports the connections whose recorded verdict the policies do not give. It skips
 	// those that have still got the earlier verdict within [recorded.CNIDelay] after a change.
 	AgainstRecord bool
+	// CNI is set for a recorder. A flow is undecided if only a denial that the CNI may not enforce would cut it.
+	CNI *recorded.CNIProfile
 	// Progress, if set, is told now and then how many distinct flows were judged, of those that were found so far.
 	Progress func(judged, found int)
 }
@@ -102,7 +104,11 @@ func (a *Auditor) ReplayNode(ctx context.Context, q NodeQuery) (*NodeReplay, err
 		onlyChange: q.OnlyChange,
 		onlyNow:    q.Now || q.Override.changesState(),
 	}
-	r.againstRecord = q.AgainstRecord
+	cni, err := a.coverageOf(ctx, q.CNI)
+	if err != nil {
+		return nil, err
+	}
+	r.againstRecord, r.cni = q.AgainstRecord, cni
 	if err := r.replay(ctx, q.Record, q.FromNS, q.ToNS); err != nil {
 		return nil, err
 	}
@@ -401,6 +407,7 @@ func (r *replayRun) shareOf(f *flowCount, q *verdict.Question) ShareKey {
 }
 
 func (r *replayRun) addFinding(f *flowCount, q *verdict.Question, found *flowResult, prefix string) {
+	r.doubtEnforcement(f, q, found)
 	key := groupKey{share: r.shareOf(f, q), from: r.real.workload(q.From), to: r.real.workload(q.To), reason: prefix + found.by.reason()}
 	src, dst := r.ends(f)
 	if f.spread.Varies&flows.VariesSrc != 0 && key.from == src.name { // no label names its workload

@@ -194,11 +194,9 @@ func profileOf(enforcing []running) recorded.CNIProfile {
 		if r.enforcement() == recorded.Yes && r.daemon != "" {
 			d.Daemons = append(d.Daemons, r.daemon)
 		}
-		has := func(variable string) bool {
-			return slices.ContainsFunc(r.env, func(v string) bool { return strings.EqualFold(v, variable) })
-		}
-		d.ClosesUnselected = d.ClosesUnselected || has("NETWORK_POLICY_ENFORCING_MODE=strict")
-		d.CalicoV3 = d.CalicoV3 || has("CALICO_API_GROUP=projectcalico.org/v3")
+		d.NeedsOwner = d.NeedsOwner || r.needsOwner
+		d.ClosesUnselected = d.ClosesUnselected || r.hasVariable("NETWORK_POLICY_ENFORCING_MODE=strict")
+		d.CalicoV3 = d.CalicoV3 || r.hasVariable("CALICO_API_GROUP=projectcalico.org/v3")
 	}
 	d.Name, d.Source = strings.Join(names, " and "), strings.Join(sources, ", ")
 	for _, kind := range furtherKinds {

@@ -19,6 +19,13 @@ type engine struct {
 	// enforces says whether it enforces NetworkPolicies. The argument onlyWith must be there for that, and notWith must not.
 	enforces          recorded.Fact
 	onlyWith, notWith string
+	// offBy is a variable, as "NAME=value", that switches it off.
+	offBy string
+	// onlyImage, if set, matches the images that are known to enforce. imageText describes those.
+	onlyImage *regexp.Regexp
+	imageText string
+	// needsOwner says that it may apply no policy to a pod without owner references.
+	needsOwner bool
 	// version matches the minor version in the name of its image.
 	version *regexp.Regexp
 	// reads has the further kinds that it is known to enforce. It ignores the others, except those of mayRead.
@@ -54,9 +61,6 @@ func inAllVersions(kinds ...policy.Kind) (all []kindSupport) {
 	return all
 }
 
-// noSource is the source of an engine whose sources were not read.
-const noSource = "not checked"
-
 // engines returns all that the recorder knows.
 func engines() []engine {
 	return []engine{
@@ -77,7 +81,7 @@ func engines() []engine {
 		},
 		{
 			name: amazon, daemons: "aws-node", image: "amazon-k8s-cni:", enforces: recorded.Yes, onlyWith: "--enable-network-policy=true",
-			source: "aws/amazon-vpc-cni-k8s `README.md`",
+			needsOwner: true, source: "aws/amazon-vpc-cni-k8s `README.md`; the EKS user guide on network policies",
 		},
 		{
 			name: "Azure NPM", daemons: "azure-npm", image: "azure-npm", enforces: recorded.Yes,
@@ -93,18 +97,37 @@ func engines() []engine {
 			source: "flannel-io/flannel, its guide to network policies",
 		},
 		{name: "varve", daemons: "varve", image: "/varve:", enforces: recorded.Yes, reads: inAllVersions(furtherKinds...), source: "this manual"},
-		// These exist to enforce NetworkPolicies, and have switches for the tiers that the recorder does not read.
+		// These have switches for the tiers that the recorder does not read.
 		{
 			name: "kube-network-policies", daemons: "kube-network-policies", image: "kube-network-policies",
-			enforces: recorded.Yes, mayRead: tierKinds, source: noSource,
+			enforces: recorded.Yes, mayRead: tierKinds,
+			source: "kubernetes-sigs/kube-network-policies `cmd`. The image's variant or a flag decides on further kinds",
 		},
-		{name: "Antrea", daemons: "antrea-agent", image: "antrea-agent", enforces: recorded.Yes, mayRead: tierKinds, source: noSource},
-		{name: "OVN-Kubernetes", daemons: "ovnkube-node", image: "ovn-kubernetes", enforces: recorded.Yes, mayRead: tierKinds, source: noSource},
-		// With these, a mode or the version decides.
-		{name: "OpenShift SDN", daemons: "sdn", image: "openshift-sdn", mayRead: tierKinds, source: noSource},
-		{name: "Kube-OVN", daemons: "kube-ovn-cni", image: "kubeovn/kube-ovn", mayRead: tierKinds, source: noSource},
-		{name: "Weave Net", daemons: "weave-net", image: "weave-npc", mayRead: tierKinds, source: noSource},
-		{name: "kindnet", daemons: "kindnet", image: "kindnetd", mayRead: tierKinds, source: noSource},
+		{
+			name: "Antrea", daemons: "antrea-agent", image: "antrea-agent", enforces: recorded.Yes, mayRead: tierKinds,
+			source: "antrea-io/antrea `cmd`, `pkg/features`. Further kinds need feature gates, which are off by default",
+		},
+		{
+			name: "OVN-Kubernetes", daemons: "ovnkube-node", image: "ovn-kubernetes", enforces: recorded.Yes, mayRead: tierKinds,
+			source: "ovn-kubernetes/ovn-kubernetes `go-controller/pkg`. Further kinds need `enable-admin-network-policy`",
+		},
+		{
+			name: "kindnet", daemons: "kindnet", image: "kindnetd", enforces: recorded.Yes, notWith: "--network-policy=false", mayRead: tierKinds,
+			onlyImage: regexp.MustCompile(`kindnetd:v(202407(19|[23])|20240[89]|20241|202[5-9]|20[3-9])|/kindnet:v[1-9]`),
+			imageText: "`kindnetd` since v20240719, or `kindnet` since v1",
+			source:    "kubernetes-sigs/kind `images/kindnetd`; kubernetes-sigs/kindnet `cmd`",
+		},
+		{
+			name: "Weave Net", daemons: "weave-net", image: "weave-npc", enforces: recorded.Yes, offBy: "EXPECT_NPC=0",
+			onlyImage: regexp.MustCompile(`weave-npc`), imageText: "`weave-npc`",
+			source: "weaveworks/weave `prog/weave-npc`, `prog/weave-kube`",
+		},
+		// With these, an object decides that the recorder does not read.
+		{name: "OpenShift SDN", daemons: "sdn", image: "openshift-sdn", source: "openshift/sdn `pkg/network/node`. Its plugin mode decides"},
+		{
+			name: "Kube-OVN", daemons: "kube-ovn-cni", image: "kubeovn/kube-ovn", mayRead: tierKinds,
+			source: "kubeovn/kube-ovn `pkg/controller`. The flags `enable-np` and `enable-anp` of its controller decide",
+		},
 	}
 }
 
@@ -118,15 +141,27 @@ type running struct {
 
 // enforcement says whether it enforces NetworkPolicies as it is set up.
 func (r running) enforcement() recorded.Fact {
-	isNotOn := r.onlyWith != "" && !slices.Contains(r.args, r.onlyWith)
-	isOff := r.notWith != "" && slices.Contains(r.args, r.notWith)
+	isNotOn := r.onlyWith != "" && !r.hasFlag(r.onlyWith)
+	isOff := r.hasFlag(r.notWith) || r.hasVariable(r.offBy)
 	switch {
 	case isNotOn || isOff || r.enforces == recorded.No:
 		return recorded.No
 	case r.daemon == "" && r.daemons != "": // a removed CNI leaves its other objects
 		return recorded.Unknown
+	case r.onlyImage != nil && !slices.ContainsFunc(r.images, r.onlyImage.MatchString):
+		return recorded.Unknown
 	}
 	return r.enforces
+}
+
+// hasFlag is false for "". Go's package flag also takes one dash.
+func (r running) hasFlag(flag string) bool {
+	return flag != "" && (slices.Contains(r.args, flag) || slices.Contains(r.args, flag[1:]))
+}
+
+// hasVariable takes "NAME=value".
+func (r running) hasVariable(variable string) bool {
+	return slices.ContainsFunc(r.env, func(v string) bool { return strings.EqualFold(v, variable) })
 }
 
 func (r running) mayEnforce() bool { return r.enforcement() != recorded.No }

@@ -24,6 +24,15 @@ func TestReferenceOfEngines(t *testing.T) {
 		if e.notWith != "" {
 			enforces += " unless it has the flag `" + strings.TrimPrefix(e.notWith, "--") + "`"
 		}
+		if e.offBy != "" {
+			enforces += " unless it has `" + e.offBy + "`"
+		}
+		if e.onlyImage != nil {
+			enforces += "; known only of the image " + e.imageText
+		}
+		if e.needsOwner {
+			enforces += "; known only for pods with an owner"
+		}
 		var kinds []string
 		for _, s := range e.reads {
 			text := policy.KindName(s.kind)
@@ -55,6 +64,12 @@ func TestEnforcementNeedsPositiveKnowledge(t *testing.T) {
 		{"amazon-k8s-cni:v1", "--enable-network-policy=true", recorded.Yes, policy.KindClusterNetworkPolicy, 0},
 		{"calico/node@sha256:0", "", recorded.Yes, policy.KindCiliumNetworkPolicy, policy.KindClusterNetworkPolicy},
 		{"kindnetd", "", recorded.Unknown, policy.KindCiliumNetworkPolicy, policy.KindAdminNetworkPolicy},
+		{"kindest/kindnetd:v20240513-cd2ac642", "", recorded.Unknown, 0, 0},
+		{"kindest/kindnetd:v20240719-e7903573", "", recorded.Yes, 0, policy.KindAdminNetworkPolicy},
+		{"kindest/kindnetd:v20260820-69b56db7", "-network-policy=false", recorded.No, 0, 0},
+		{"weaveworks/weave-npc:2.8.1", "", recorded.Yes, policy.KindAdminNetworkPolicy, 0},
+		{"openshift-sdn", "", recorded.Unknown, policy.KindAdminNetworkPolicy, 0},
+		{"kubeovn/kube-ovn", "", recorded.Unknown, 0, policy.KindAdminNetworkPolicy},
 		{"calico/node:v3.28.0 cilium/cilium:v1.19.4", "", recorded.Yes, policy.KindAdminNetworkPolicy, policy.KindCiliumNetworkPolicy},
 		{"", "", recorded.Unknown, 0, 0}, // only cilium-config is left
 	} {

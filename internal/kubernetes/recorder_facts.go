@@ -223,6 +223,9 @@ func (f *Follower) recordedPods() kind {
 		if f.dialect.Name == recorded.Cilium {
 			maps.DeleteFunc(labels, func(key, _ string) bool { return !identity.Keeps(key) })
 		}
+		if f.dialect.NeedsOwner && len(p.OwnerReferences) == 0 {
+			labels[recorded.NoOwnerLabel] = "true"
+		}
 		if p.Spec.HostNetwork {
 			labels[recorded.HostLabel], w.addresses = recorded.HostValue(p.Spec.NodeName), nil
 		}

@@ -103,9 +103,9 @@ func (s *Service) find(ctx context.Context, q query) (found facts, err error) {
 	var results []timeline.Result
 	var checker *assertion.Checker
 	follow := func(queries ...timeline.Query) ([]timeline.Result, error) {
-		w := s.walker(q.period)
+		w := s.walker(ctx, q.period)
 		if results == nil { // the first replay finds all
-			w.gaps = gaps
+			w.gaps, w.viaAnyPod = gaps, q.hops > 1
 		}
 		if q.isDocument {
 			checker = newChecker(ctx, w.evaluator, nil)

@@ -25,7 +25,7 @@ func (s *Service) CheckAssertions(
 	if err != nil {
 		return nil, err
 	}
-	w := s.walker(p)
+	w := s.walker(ctx, p)
 	checker := newChecker(ctx, w.evaluator, req.Msg.Names)
 	w.gaps, w.also = newGapFinder(s.States.Past, p), checker.Step
 	if _, err := w.walk(ctx); err != nil {

@@ -67,7 +67,7 @@ func (s *Service) searchBefore(ctx context.Context, last log.Revision, groups []
 			queries = append(queries, g.query)
 		}
 		first := max(oldest, last-min(last, span))
-		found, err := s.walker(period{first: first, last: last}).walk(ctx, queries...)
+		found, err := s.walker(ctx, period{first: first, last: last}).walk(ctx, queries...)
 		if err != nil {
 			return err
 		}

@@ -15,6 +15,7 @@ import (
 	"github.com/varve-net/varve/fsm/replay"
 	"github.com/varve-net/varve/internal/kit/assertion"
 	"github.com/varve-net/varve/internal/kit/lagnote"
+	"github.com/varve-net/varve/internal/kit/past"
 	"github.com/varve-net/varve/internal/kit/timeline"
 	"github.com/varve-net/varve/internal/x/phrase"
 	"github.com/varve-net/varve/internal/x/socket"
@@ -40,16 +41,18 @@ type monitor struct {
 		replay.Reader
 		View() fsm.View
 	}
+	records    *past.Past // has the profiles of a recorded CNI
 	tunnelPort uint16
 	logger     *slog.Logger
 
-	seen    fsm.View // of the last round that has caught up
-	seenAt  time.Time
-	began   log.Revision
-	state   *fsm.State // nil while there is no assertion
-	checker *assertion.Checker
-	batch   batch
-	counts  map[fsm.EndpointRef]uint64
+	seen       fsm.View // of the last round that has caught up
+	seenAt     time.Time
+	began      log.Revision
+	state      *fsm.State // nil while there is no assertion
+	checker    *assertion.Checker
+	unenforced *timeline.Unenforced // that of checker
+	batch      batch
+	counts     map[fsm.EndpointRef]uint64
 
 	last atomic.Pointer[monitored]
 }
@@ -72,7 +75,7 @@ func (m *monitor) round(ctx context.Context) {
 		m.last.Store(nil)
 		return
 	case m.state == nil:
-		m.begin(m.seen)
+		m.begin(ctx, m.seen)
 	case head.Revision() == m.seen.Revision():
 		m.seenAt = time.Now()
 		return
@@ -83,7 +86,7 @@ func (m *monitor) round(ctx context.Context) {
 		return
 	case err != nil:
 		m.logger.Warn("some changes were not checked against the assertions", "after", m.seen.Revision(), "until", head.Revision(), "error", err)
-		m.begin(head)
+		m.begin(ctx, head)
 	}
 	m.checker.Step(m.state, head.TimeNS())
 	maps.DeleteFunc(m.counts, func(ref fsm.EndpointRef, _ uint64) bool {
@@ -93,15 +96,16 @@ func (m *monitor) round(ctx context.Context) {
 	m.seen, m.seenAt = head, time.Now()
 	m.last.Store(&monitored{head.Revision(), m.checker.Statuses(), maps.Clone(m.counts)})
 	if head.Revision()-m.began > monitorSpan {
-		m.begin(head)
+		m.begin(ctx, head)
 	}
 }
 
 // begin starts from a state. What is violated there counts only for the first start.
-func (m *monitor) begin(view fsm.View) {
+func (m *monitor) begin(ctx context.Context, view fsm.View) {
 	isFirst := m.state == nil
 	m.state, m.began, m.seenAt = fsm.Resume(view), view.Revision(), time.Now()
-	m.checker = assertion.NewChecker(timeline.NewEvaluator(m.tunnelPort))
+	evaluator := newEvaluator(ctx, m.records, m.tunnelPort)
+	m.checker, m.unenforced = assertion.NewChecker(evaluator), evaluator.Unenforced
 	if isFirst {
 		m.counts, m.checker.OnViolation = map[fsm.EndpointRef]uint64{}, m.count
 	}
@@ -120,6 +124,7 @@ func (m *monitor) follow(ctx context.Context, last log.Revision) (bool, error) {
 		if !m.batch.continues(next, e) {
 			m.checker.Step(m.state, m.state.Peek().TimeNS())
 		}
+		m.unenforced.Note(e)
 		return nil
 	}
 	for began := time.Now(); m.state.Peek().Revision() < last; {
@@ -138,13 +143,13 @@ func (m *monitor) follow(ctx context.Context, last log.Revision) (bool, error) {
 }
 
 // status is the line of `varve status`. It needs no round.
-func (m *monitor) status(context.Context) (string, error) {
+func (m *monitor) status(ctx context.Context) (string, error) {
 	view, last := m.log.View(), m.last.Load()
 	lagging := slices.Sorted(maps.Keys(lagnote.Behind(view)))
 	if last != nil && last.revision == view.Revision() {
 		return statusText(last.statuses, lagging)
 	}
-	c := assertion.NewChecker(timeline.NewEvaluator(m.tunnelPort))
+	c := assertion.NewChecker(newEvaluator(ctx, m.records, m.tunnelPort))
 	c.Step(timeline.Fixed(view), view.TimeNS())
 	return statusText(c.Statuses(), lagging)
 }

@@ -52,7 +52,7 @@ func TestAViolationBetweenTwoRoundsCounts(t *testing.T) {
 		t.Errorf("the status before the next round: %v", err)
 	}
 	want(assertion.Violated, chunk+1)
-	m.begin(l.View())
+	m.begin(t.Context(), l.View())
 	admit("{}, {}")
 	want(assertion.Violated, chunk+1)
 }

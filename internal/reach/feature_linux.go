@@ -44,7 +44,7 @@ func (a *agent) serveAgent(ctx context.Context, n *node.Agent) error {
 }
 
 func (a *agent) serve(_ context.Context, n *node.Agent) error {
-	m := &monitor{log: n.Log, tunnelPort: uint16(n.API.TunnelPort), logger: n.Logger}
+	m := &monitor{log: n.Log, records: n.Past, tunnelPort: uint16(n.API.TunnelPort), logger: n.Logger}
 	a.monitor = m
 	n.AddStatusLine(socket.AssertionsCheck, m.status)
 	if !n.Votes {

@@ -27,6 +27,7 @@ type gapFinder struct {
 	period  period
 
 	isCurrent bool           // lasting holds for the present state
+	mayBeOpen bool           // in the present state
 	lasting   map[string]int // indexes into found, by what cannot be judged
 	found     []finding.Gap
 }
@@ -57,14 +58,17 @@ func (g *gapFinder) note(r *log.Record, e *eventpb.Event) {
 	g.found = append(g.found, missed)
 }
 
-// step takes a state, which holds from a time on.
-func (g *gapFinder) step(ctx context.Context, state *fsm.State, timeNS int64) {
-	if g == nil || g.isCurrent {
+// step takes a state, which holds from a time on. mayBeOpen is as in [timeline.Timeline.MayBeOpen].
+func (g *gapFinder) step(ctx context.Context, state *fsm.State, timeNS int64, mayBeOpen bool) {
+	if g == nil || (g.isCurrent && g.mayBeOpen == mayBeOpen) {
 		return
 	}
-	g.isCurrent = true
+	g.isCurrent, g.mayBeOpen = true, mayBeOpen
 	view := state.View()
 	unjudged := states.UnknownOfCNI(ctx, g.records, view)
+	if mayBeOpen {
+		unjudged = append(unjudged, "whether the CNI enforces the policies of some of these pods; `varve audit why` checks one connection")
+	}
 	for _, near := range states.GapsNear(ctx, g.records, view, func(string) bool { return true }) {
 		unjudged = append(unjudged, near.Detail)
 	}

@@ -2,10 +2,12 @@ package reach
 
 import (
 	"context"
+	"slices"
 
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/fsm/recorded"
 	"github.com/varve-net/varve/internal/audit"
+	"github.com/varve-net/varve/internal/kit/api/states"
 	"github.com/varve-net/varve/internal/kit/past"
 	"github.com/varve-net/varve/internal/kit/timeline"
 	"github.com/varve-net/varve/internal/restore"
@@ -47,10 +49,19 @@ type walker struct {
 	// gaps and also may be nil.
 	gaps *gapFinder
 	also stepper
+	// viaAnyPod says that later replays follow further hops, which may lead over any pod.
+	viaAnyPod bool
 }
 
-func (s *Service) walker(p period) walker {
-	return walker{records: s.States.Past, period: p, evaluator: timeline.NewEvaluator(s.TunnelPort)}
+func (s *Service) walker(ctx context.Context, p period) walker {
+	return walker{records: s.States.Past, period: p, evaluator: newEvaluator(ctx, s.States.Past, s.TunnelPort)}
+}
+
+// newEvaluator returns an Evaluator that knows where a recorded CNI may not enforce policies.
+func newEvaluator(ctx context.Context, records *past.Past, tunnelPort uint16) *timeline.Evaluator {
+	e := timeline.NewEvaluator(tunnelPort)
+	e.Unenforced = timeline.NewUnenforced(func(view fsm.View) *recorded.CNIProfile { return states.CNIProfileOf(ctx, records, view) })
+	return e
 }
 
 // walk gives some queries each state that nodes may have enforced, so none within a [batch].
@@ -71,8 +82,9 @@ func (w walker) walk(ctx context.Context, queries ...timeline.Query) ([]timeline
 			if w.also != nil {
 				w.also(state, timeNS)
 			}
-			w.gaps.step(ctx, state, timeNS)
+			w.gaps.step(ctx, state, timeNS, w.gaps != nil && w.mayBeOpen(view, lines))
 		}
+		w.evaluator.Unenforced.Note(e)
 		w.gaps.note(next, e)
 		if done := int(view.Revision() - p.first); done%progressEvery == 0 {
 			progress.Report("events replayed", done, int(p.last-p.first))
@@ -87,4 +99,12 @@ func (w walker) walk(ctx context.Context, queries ...timeline.Query) ([]timeline
 		results[i] = line.Finish()
 	}
 	return results, nil
+}
+
+// mayBeOpen reports whether the answer may lack connections that the policies of a state deny.
+func (w walker) mayBeOpen(view fsm.View, lines []*timeline.Timeline) bool {
+	if w.viaAnyPod {
+		return w.evaluator.Unenforced.Any(view)
+	}
+	return slices.ContainsFunc(lines, func(line *timeline.Timeline) bool { return line.MayBeOpen(view) })
 }

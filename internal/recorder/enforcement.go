@@ -22,6 +22,9 @@ func checkEnforcement(d *recorded.CNIProfile, view fsm.View) error {
 		}
 		problems = append(problems, fmt.Sprintf("%s your policies on these nodes: %s (%s)", claim, firstOf(nodes), d.WhyUncovered()))
 	}
+	if pods := skippedPods(d, view); len(pods) > 0 {
+		problems = append(problems, fmt.Sprintf("The policies of these pods may not be enforced: %s (%s)", firstOf(pods), d.WhySkipped()))
+	}
 	var ignored []string
 	for p := range view.Policies() {
 		if reason := d.MayIgnore(p.Policy); reason != "" {
@@ -35,6 +38,17 @@ func checkEnforcement(d *recorded.CNIProfile, view fsm.View) error {
 		return nil
 	}
 	return errors.New(strings.Join(problems, ". "))
+}
+
+// skippedPods returns the pods that policies select, and that the CNI may leave open on any node.
+func skippedPods(d *recorded.CNIProfile, view fsm.View) (pods []string) {
+	denials := d.Denials(view, d.Coverage(view))
+	for e := range view.Endpoints() {
+		if d.Skips(e) && denials.Uncertain(view, e) != [2]bool{} {
+			pods = append(pods, e.Ref.String())
+		}
+	}
+	return pods
 }
 
 func firstOf(all []string) string {

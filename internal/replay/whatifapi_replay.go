@@ -189,6 +189,9 @@ func (s *WhatIfService) replayRecord(
 	q.OnlyChange = req.Change.OnlyChange
 	q.Now = req.Now
 	q.AgainstRecord = req.Change.AgainstRecord
+	if !q.AgainstRecord { // that compares what the policies mean
+		q.CNI = states.CNIProfileOf(ctx, s.Records.Past, s.Log.View())
+	}
 	q.Alone = alone
 	q.Progress = progress
 	narrow(&q, convert.LimitOf(req.Change.SeenBy))

@@ -5,17 +5,27 @@ import (
 	"slices"
 
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/fsm/recorded"
 	"github.com/varve-net/varve/internal/kit/assertion"
 	"github.com/varve-net/varve/internal/kit/cli/human"
 	"github.com/varve-net/varve/internal/kit/timeline"
+	"github.com/varve-net/varve/internal/kit/workload"
 	"github.com/varve-net/varve/log/eventpb"
+	"github.com/varve-net/varve/policy"
 )
 
 // maxAssertions is how many assertions get a warning of their own.
 const maxAssertions = 2
 
-// effectsOf returns what some objects would do to the assertions.
-func effectsOf(view fsm.View, objects []*eventpb.Object, tunnelPort uint16) ([]assertion.Effect, error) {
+// effect is what a write would do to an assertion.
+type effect struct {
+	assertion.Effect
+	// isUncertain says that its first violation is a denial which a recorded CNI may not enforce.
+	isUncertain bool
+}
+
+// effectsOf returns what some objects would do to the assertions. cni returns nil unless the log is a recorder's.
+func effectsOf(view fsm.View, objects []*eventpb.Object, tunnelPort uint16, cni func() *recorded.CNIProfile) (all []effect, _ error) {
 	if !view.HasAssertions() {
 		return nil, nil
 	}
@@ -27,8 +37,31 @@ func effectsOf(view fsm.View, objects []*eventpb.Object, tunnelPort uint16) ([]a
 	if err := after.SimulateObjects(objects); err != nil {
 		return nil, fmt.Errorf("assertions: %w", err)
 	}
-	all := assertion.Compare(view, after.View(), tunnelPort)
-	return slices.DeleteFunc(all, func(e assertion.Effect) bool { return len(e.Added) == 0 && !e.BecomesUnchecked() }), nil
+	for _, e := range assertion.Compare(view, after.View(), tunnelPort) {
+		if len(e.Added) == 0 && !e.BecomesUnchecked() {
+			continue
+		}
+		isDenial := len(e.Added) > 0 && e.Set.Expect == eventpb.AssertionSet_ALWAYS
+		all = append(all, effect{e, isDenial && mayStayOpen(cni(), view, after.View(), e.Added[0].Link)})
+	}
+	return all, nil
+}
+
+// mayStayOpen reports whether a CNI, which may be nil, may not enforce the policies that a link has after a write.
+func mayStayOpen(cni *recorded.CNIProfile, before, after fsm.View, link timeline.Link) bool {
+	if cni == nil {
+		return false
+	}
+	denials := cni.Denials(after, cni.Coverage(before))
+	for e := range after.Endpoints() {
+		for d, end := range [2]string{policy.Egress: link.From.Name, policy.Ingress: link.To.Name} {
+			isOfEnd := end == e.Ref.String() || end == workload.NameOf(e.Ref.String())
+			if isOfEnd && denials.Uncertain(after, e)[d] {
+				return true
+			}
+		}
+	}
+	return false
 }
 
 // ofAssertions has a warning for each assertion that would be violated, or would no longer count as kept.
@@ -44,11 +77,15 @@ func (w *warnings) ofAssertions() (all []string) {
 	return all
 }
 
-func (w *warnings) ofAssertion(e assertion.Effect) string {
+func (w *warnings) ofAssertion(e effect) string {
+	verb := "would"
+	if e.isUncertain {
+		verb = "may"
+	}
 	isVisible := w.limit.Sees(e.Ref.Namespace, w.now.UnixNano())
 	switch {
 	case !isVisible && len(e.Added) > 0:
-		return "this would violate an assertion " + foreign
+		return "this " + verb + " violate an assertion " + foreign
 	case !isVisible:
 		return "an assertion " + foreign + " would no longer count as kept"
 	case len(e.Added) == 0 && w.limit != nil:
@@ -64,7 +101,7 @@ func (w *warnings) ofAssertion(e assertion.Effect) string {
 			p.Name = foreign
 		}
 	}
-	text := fmt.Sprintf("this would violate the assertion %s: %s", e.Ref, assertion.Describe(e.Set, &row))
+	text := fmt.Sprintf("this %s violate the assertion %s: %s", verb, e.Ref, assertion.Describe(e.Set, &row))
 	if len(e.Added) > 1 {
 		text += ", and more"
 	}

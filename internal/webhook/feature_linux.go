@@ -75,6 +75,7 @@ func (a *agent) serve(ctx context.Context, n *node.Agent) error {
 	r := &reviewer{
 		admission:  admission,
 		view:       n.Log.View,
+		records:    n.Past,
 		tunnelPort: uint16(n.API.TunnelPort),
 		replay:     &hurriedReplay{service: func() replayer { return n.Served().Use[replayer]() }, turn: make(chan struct{}, 1)},
 		filter:     func() teamFilter { return n.Served().Use[teamFilter]() },

@@ -12,8 +12,11 @@ import (
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/fsm/recorded"
 	"github.com/varve-net/varve/internal/kit/api/apierr"
+	"github.com/varve-net/varve/internal/kit/api/states"
 	"github.com/varve-net/varve/internal/kit/orchestrator"
+	"github.com/varve-net/varve/internal/kit/past"
 	"github.com/varve-net/varve/internal/kit/tenant"
 	"github.com/varve-net/varve/internal/replay"
 )
@@ -36,6 +39,7 @@ type teamFilter interface {
 type reviewer struct {
 	admission  orchestrator.Admission
 	view       func() fsm.View
+	records    *past.Past // has the profile of a recorded CNI
 	tunnelPort uint16
 	replay     *hurriedReplay
 	filter     func() teamFilter
@@ -135,7 +139,8 @@ func (r *reviewer) answer(ctx context.Context, w *orchestrator.Write, s sight, d
 	var checkErr error
 	checking.Go(func() {
 		defer rescue(r.logger, func(err error) { checkErr = err })
-		said.assertions, checkErr = effectsOf(view, p.Objects, r.tunnelPort)
+		cni := func() *recorded.CNIProfile { return states.CNIProfileOf(ctx, r.records, view) }
+		said.assertions, checkErr = effectsOf(view, p.Objects, r.tunnelPort, cni)
 	})
 	q := replay.ObjectsQuery{Objects: p.Objects, Within: said.limit, Deadline: deadline}
 	if p.Confined && s != seesNamespace { // that is faster

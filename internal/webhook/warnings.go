@@ -9,7 +9,6 @@ import (
 	"time"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
-	"github.com/varve-net/varve/internal/kit/assertion"
 	"github.com/varve-net/varve/internal/kit/cli/human"
 	"github.com/varve-net/varve/internal/kit/orchestrator"
 	"github.com/varve-net/varve/internal/kit/tenant"
@@ -37,7 +36,7 @@ type warnings struct {
 	proposal   *orchestrator.Proposal
 	limit      *tenant.Limit
 	replay     *varvev1.AuditReplayResponse // after the filter for the limit; nil if no object changes
-	assertions []assertion.Effect
+	assertions []effect
 	late       bool // the replay covers only the last minutes
 	now        time.Time
 }

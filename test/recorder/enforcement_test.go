@@ -4,7 +4,9 @@ package recorder
 
 import (
 	"fmt"
+	"strings"
 	"testing"
+	"time"
 )
 
 const notEnforcedOn = "Nothing is known to enforce your policies on these nodes: "
@@ -80,4 +82,63 @@ func TestSettingsOfManagedCNIs(t *testing.T) {
 		definition("projectcalico.org", "v3", "NetworkPolicy", "networkpolicies"))
 	c.apply(`{apiVersion: projectcalico.org/v3, kind: NetworkPolicy, metadata: {name: own, namespace: shop}, spec: {selector: all()}}`)
 	c.why("shop/web", "shop/db", "undecided", "NetworkPolicy shop/own")
+}
+
+func TestAmazonsCNISkipsAPodWithoutAnOwner(t *testing.T) {
+	t.Parallel()
+	c := newShop(t)
+	c.Patience = 20 * time.Second
+	c.pod("shop/cache", "10.1.0.3", "", "")
+	c.kubectl("-n", "shop", "patch", "pod", "cache", "--type=merge", "-p",
+		`{"metadata": {"ownerReferences": [{"apiVersion": "apps/v1", "kind": "ReplicaSet", "name": "cache", "uid": "1"}]}}`)
+	c.apply(daemonSetOf("aws-node", "image: x, args: [--enable-network-policy=true]"), ingress("db", fromAPI), ingress("cache", fromAPI))
+	c.record()
+	c.why("shop/web", "shop/cache", "denied ", "!undecided")
+	c.why("shop/web", "shop/db", "undecided", "only to pods with an owner")
+	c.says("status", "The policies of these pods may not be enforced: shop/db (")
+}
+
+const shopAssertions = `
+{apiVersion: varve.net/v1alpha1, kind: Assertion, metadata: {name: vault, namespace: shop}, spec: {expect: never, from: [web], to: vault}}
+---
+{apiVersion: varve.net/v1alpha1, kind: Assertion, metadata: {name: cache, namespace: shop}, spec: {expect: never, from: [web], to: cache}}
+---
+{apiVersion: varve.net/v1alpha1, kind: Assertion, metadata: {name: db, namespace: shop},
+ spec: {expect: always, from: [web], to: db, ports: [80]}}`
+
+// All pods but shop/cache run on the node that loses its engine for a while.
+func TestNoAnswerIsCertainOfADenialWithoutAnEngine(t *testing.T) {
+	t.Parallel()
+	const unproven, unknown = "proof that the CNI enforces the denial", "whether the CNI enforces the policies"
+	c := newHooked(t)
+	c.pod("shop/vault", "10.1.0.4", "", "")
+	c.podOn("n1", "shop/cache", "10.1.0.5", "", "")
+	c.apply(ingress("vault", fromAPI), ingress("cache", fromAPI))
+	c.flags = append(c.flags, "--assertions", c.File("assertions.yaml", shopAssertions))
+	c.recordFlows(0)
+	c.says("assertion check", "3 assertions kept")
+	closing := ingress("db", fromAPI)
+	c.warns(closing, "apply --validate=false -f-", cutsWeb, "would violate")
+	since := time.Now().UTC().Format(time.RFC3339Nano)
+
+	c.kubectl("-n", "kube-system", "delete", "pod", "cilium-n2", "--force")
+	c.why("shop/web", "shop/vault", "undecided")
+	c.wantTexts("audit reach --to shop/vault --at now", unknown)
+	c.wantTexts("audit reach --to shop/cache --at now", "!whether")
+	c.wantTexts("assertion check vault", "1 assertion undecided")
+	c.wantTexts("assertion check cache", "1 assertion kept", "!whether")
+	c.wantTexts("status", "undecided: shop/vault")
+	c.wantTexts("audit replay -f "+c.File("closing.yaml", closing), unproven)
+	if said := c.run(closing, "apply", "--validate=false", "-f-"); strings.Contains(said, "would") || !strings.Contains(said, unproven) {
+		t.Errorf("the webhook is certain:\n%s", said)
+	}
+	c.why("shop/web", "shop/db", "undecided")
+	c.wantTexts("assertion check db", "1 assertion undecided", "!violated")
+	c.wantMetric(`varve_assertion_state{assertion="shop/vault",state="undecided"} 1`)
+
+	c.apply(daemonSet("cilium"))
+	c.says("assertion check db", "1 assertion violated")
+	c.wantMetric(`varve_assertion_state{assertion="shop/vault",state="kept"} 1`)
+	c.wantTexts("audit reach --to shop/vault --since "+since, unknown)
+	c.wantTexts("audit reach --to shop/vault --at now", "!whether")
 }

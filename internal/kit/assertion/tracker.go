@@ -44,10 +44,32 @@ func (t *tracker) step(state timeline.State, now timeline.Stamp) bool {
 	unchecked, reason := t.whyUnchecked(state.Peek())
 	t.noteUnchecked(unchecked, reason, now)
 	t.status = Status{t.Ref, unchecked, reason}
-	if t.violating != "" {
+	if t.violating != "" && !t.doubtsViolations(reason) {
 		t.status = Status{t.Ref, Violated, t.violating}
 	}
-	return t.violating != "" && was != Violated
+	return t.status.State == Violated && was != Violated
+}
+
+// notEnforced is the reason of an assertion that rests on a denial which a recorded CNI may not enforce.
+const notEnforced = "the cluster's CNI may not enforce the policies of one of its pods; the check cni of `varve status` says why"
+
+// restsOnUncertainDenial reports whether a denial that may not be enforced keeps the assertion, or violates it.
+func (t *tracker) restsOnUncertainDenial(view fsm.View) bool {
+	isViolated, wantsOpen := t.violating != "", t.Set.Expect == eventpb.AssertionSet_ALWAYS
+	return isViolated == wantsOpen && slices.ContainsFunc(t.lines, func(line *timeline.Timeline) bool { return line.MayBeOpen(view) })
+}
+
+// doubtsViolations reports whether the violations of an unchecked time are denials that may not be enforced.
+func (t *tracker) doubtsViolations(reason string) bool {
+	return reason == notEnforced && t.Set.Expect == eventpb.AssertionSet_ALWAYS
+}
+
+// isDoubted reports whether a row lies within one such time.
+func (t *tracker) isDoubted(row *timeline.Row) bool {
+	return slices.ContainsFunc(t.Unchecked, func(u Unchecked) bool {
+		endsWithin := u.Lasts() || (!row.Period().Lasts() && row.Closed.Revision <= u.Until.Revision)
+		return t.doubtsViolations(u.Reason) && u.Has(row.Opened.Revision) && endsWithin
+	})
 }
 
 // findLinks takes the first link by name, so that the words do not depend on the order of events.
@@ -94,6 +116,9 @@ func (t *tracker) whyUnchecked(view fsm.View) (State, string) {
 	if t.doubtful != "" {
 		return Undecided, t.doubtful
 	}
+	if t.restsOnUncertainDenial(view) {
+		return Undecided, notEnforced
+	}
 	return Kept, ""
 }
 
@@ -130,7 +155,7 @@ func (t *tracker) finish(until timeline.Stamp) *Result {
 			if row.Period().Lasts() {
 				row.Closed = until
 			}
-			if condition(t.queries[i], row.Link) == "" {
+			if condition(t.queries[i], row.Link) == "" && !t.isDoubted(&row) {
 				t.Violations = append(t.Violations, Violation{row, i})
 			}
 		}

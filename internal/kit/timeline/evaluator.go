@@ -25,6 +25,9 @@ const maxComplements = 10_000
 
 // Evaluator has the tables and verdicts that the timelines of one State share. It is not safe for concurrent use.
 type Evaluator struct {
+	// Unenforced is for [Timeline.MayBeOpen]. It may be nil.
+	Unenforced *Unenforced
+
 	tunnelPort  uint16
 	verdicts    *verdict.Cache
 	view        fsm.View

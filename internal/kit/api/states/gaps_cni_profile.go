@@ -235,25 +235,25 @@ func (r reading) selectedKeys(p *fsm.Policy) (keys []string) {
 	return keys
 }
 
-// UnknownOfCNI names what a recorder does not know about the cluster's CNI, whichever the connection is.
-func UnknownOfCNI(ctx context.Context, p *past.Past, view fsm.View) (all []string) {
+// CNIProfileOf returns what a recorder knew of its cluster's CNI in a state; nil if the log has never had a profile.
+func CNIProfileOf(ctx context.Context, p *past.Past, view fsm.View) *recorded.CNIProfile {
 	at := view.StreamRevision("note/" + recorded.NoteCNIProfile)
+	if at == 0 {
+		return nil
+	}
 	d := new(recorded.CNIProfile)
 	noteAt(ctx, p, at, d)
-	if at == 0 || d.Enforces == recorded.No {
+	return d
+}
+
+// UnknownOfCNI names what a recorder does not know about the cluster's CNI, whichever the connection is.
+func UnknownOfCNI(ctx context.Context, p *past.Past, view fsm.View) (all []string) {
+	d := CNIProfileOf(ctx, p, view)
+	if d == nil || d.Enforces == recorded.No {
 		return nil
 	}
 	if d.Unread != "" {
 		all = append(all, "the settings of "+d.Name+": "+d.Unread)
-	}
-	if len(d.UncoveredNodes(view)) > 0 {
-		all = append(all, "whether policies are enforced on all nodes; `varve status` names the others")
-	}
-	for p := range view.Policies() {
-		if reason := d.MayIgnore(p.Policy); reason != "" {
-			all = append(all, "a policy that may not be enforced: "+reason)
-			break
-		}
 	}
 	facts := []recorded.Fact{d.BlocksMatchPods, d.BlocksMatchNodes, d.SelectsHostPods, d.DeniesOtherProtocols, d.HidesLocalClients}
 	if d.Name != recorded.Cilium || slices.Contains(facts, recorded.Unknown) {

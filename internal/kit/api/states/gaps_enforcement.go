@@ -60,6 +60,9 @@ func (r reading) enforcementGap(covers func(node string) bool) []finding.Gap {
 	if r.denies() && !covers(node) {
 		return []finding.Gap{{Kind: finding.EnforcementUnknown, Nodes: []string{node}, Detail: r.WhyUncovered()}}
 	}
+	if r.denies() && r.Skips(r.subject().Endpoint) {
+		return []finding.Gap{{Kind: finding.EnforcementUnknown, Nodes: []string{node}, Detail: r.WhySkipped()}}
+	}
 	deciding := r.policies()
 	for _, rule := range r.side.PassedBy {
 		if p, ok := r.view.Policy(rule.Policy); ok {
