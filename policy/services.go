@@ -1,6 +1,7 @@
 package policy
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -41,7 +42,7 @@ func compileServices(pb *eventpb.ServicePeer) (*Services, error) {
 
 // String is the canonical text: equal selections have equal texts.
 func (s *Services) String() string {
-	text := s.Namespace + "/"
+	text := cmp.Or(s.Namespace, "*") + "/"
 	if s.Labels == nil {
 		return text + s.Name
 	}

@@ -8,9 +8,9 @@ import (
 
 func TestServicesArePeers(t *testing.T) {
 	for name, c := range map[string]struct{ peer, want string }{
-		"by name":              {"{k8sService: {serviceName: db}}", "service:/db"},
+		"by name":              {"{k8sService: {serviceName: db}}", "service:*/db"},
 		"of another namespace": {"{k8sService: {serviceName: db, namespace: beta}}", "service:beta/db"},
-		"by labels":            {"{k8sServiceSelector: {selector: {matchLabels: {tier: db}}}}", "service:/ with any:tier in (db)"},
+		"by labels":            {"{k8sServiceSelector: {selector: {matchLabels: {tier: db}}}}", "service:*/ with any:tier in (db)"},
 		"without name":         {"{k8sService: {}}", ""},
 		"both":                 {"{k8sService: {serviceName: db}, k8sServiceSelector: {selector: {}}}", ""},
 		"selector is missing":  {"{k8sServiceSelector: {}}", ""},

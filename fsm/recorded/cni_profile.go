@@ -69,6 +69,9 @@ type CNIProfile struct {
 	Labels         []string `json:"labels,omitempty"`
 	// Disabled are those of [NodeSelectors], [L7Proxy] and [ICMPRules] that are off.
 	Disabled []string `json:"disabled,omitempty"`
+	// RoutesNatively says that it has no tunnel. Otherwise TunnelPort is the tunnel's UDP port; 0: that of VXLAN.
+	RoutesNatively bool   `json:"routesNatively,omitempty"`
+	TunnelPort     uint16 `json:"tunnelPort,omitempty"`
 	// PeersAreLocal says that policy-default-local-cluster is set.
 	PeersAreLocal bool `json:"peersAreLocal,omitempty"`
 	// Minor and Patch are those of its version; 0 if its image names none.

@@ -264,6 +264,7 @@ func (s signs) readCilium(d *recorded.CNIProfile, agent running) {
 		return counts
 	}
 	d.Cluster = cmp.Or(settings["cluster-name"], policy.DefaultName)
+	d.ReadCiliumTunnel(settings["routing-mode"], settings["tunnel-protocol"], settings["tunnel-port"])
 	d.PeersAreLocal = settings["policy-default-local-cluster"] == "true"
 	d.AlwaysIsolates, d.OnlyAudits = has("enable-policy", "always"), has("policy-audit-mode", "true")
 	d.NoHostFirewall, d.JudgesOwnNode = !has("enable-host-firewall", "true"), has("allow-localhost", "policy")

@@ -12,7 +12,6 @@ import (
 	"github.com/varve-net/varve/internal/policies"
 	"github.com/varve-net/varve/internal/x/input"
 	"github.com/varve-net/varve/internal/x/phrase"
-	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/policy"
 )
 
@@ -24,7 +23,7 @@ type packets struct {
 	policies []*policy.Policy
 	places   map[policy.Ref]Line
 	services map[fsm.ServiceRef]Line
-	// hidesClients says that Cilium serves node ports itself, and gives the client its node's address.
+	// hidesClients says that Cilium serves node ports itself, and hides the client's address from a backend on another node.
 	hidesClients bool
 	unread       []string // objects that are left out
 	lines        []Line
@@ -47,6 +46,7 @@ func newPackets(t *translation) *packets {
 func (t *translation) profile() *recorded.CNIProfile {
 	d := &recorded.CNIProfile{Name: recorded.Cilium, PeersAreLocal: isOn(t.cilium["clustermesh.policyDefaultLocalCluster"])}
 	d.ReadCiliumVersion("cilium:" + text(t.cilium["image.tag"]))
+	d.ReadCiliumTunnel(text(t.cilium["routingMode"]), text(t.cilium["tunnelProtocol"]), text(t.cilium["tunnelPort"]))
 	d.Labels = strings.Fields(strings.ReplaceAll(text(t.cilium["labels"]), ",", " "))
 	d.NoHostFirewall = t.found && !isOn(t.cilium["hostFirewall.enabled"])
 	if t.found && !isOn(t.cilium["nodeSelectorLabels"]) && !t.isUndecided("nodeSelectorLabels") {
@@ -123,7 +123,7 @@ func (p *packets) compareAll() (err error) {
 		}
 		without = with
 	}
-	return cmp.Or(p.compareNodePorts(), p.comparePings())
+	return cmp.Or(p.compareNodePorts(), p.compareNodes())
 }
 
 // report adds the line for a policy that Cilium reads otherwise, unless that is known to change no connection.
@@ -171,7 +171,7 @@ func describe(d cilium.Difference) string {
 
 // selectsAny reports whether the objects have what a policy applies to.
 func (p *packets) selectsAny(x *policy.Policy) bool {
-	if slices.ContainsFunc(x.Set.Specs, (*eventpb.PolicySpec).GetSelectsNodes) {
+	if cilium.SelectsNodes(x) {
 		return p.objects.HasNodes()
 	}
 	for identity := range p.cluster.View.Identities() {

@@ -14,7 +14,7 @@ import (
 
 // This file has the differences that come from what the nodes do, and not from how a policy is read.
 
-// compareNodePorts reports the Services whose backends give a client outside another verdict than another node.
+// compareNodePorts reports the Services whose backends give a client outside another verdict if its address is lost.
 func (p *packets) compareNodePorts() error {
 	view := p.cluster.View
 	tables := verdict.Remembered(verdict.Projected(view))
@@ -26,11 +26,11 @@ func (p *packets) compareNodePorts() error {
 		var changes []string
 		for l, b := range view.BackendsOf(x.Ref) {
 			e, isPod := view.EndpointAt(b.Addr)
+			if !isPod {
+				continue
+			}
 			for _, port := range l.PortsOf(b) {
-				if !isPod {
-					break
-				}
-				q := verdict.Question{To: verdict.Party{Endpoint: e}, Protocol: port.Protocol, Port: port.Port}
+				q := verdict.Question{From: p.cluster.ForwardedClient(), To: verdict.Party{Endpoint: e}, Protocol: port.Protocol, Port: port.Port}
 				found, err := changesForOutside(view, tables, q)
 				if err != nil {
 					return err
@@ -45,10 +45,9 @@ func (p *packets) compareNodePorts() error {
 	return nil
 }
 
-// changesForOutside compares another node with the world, and with each range that the backend's policies name.
+// changesForOutside compares the client of a question with the world, and with each range that the backend's policies name.
 func changesForOutside(view fsm.View, tables verdict.TablesOf, q verdict.Question) (changes []string, _ error) {
-	q.From = verdict.Party{Identity: abi.IdentityRemoteNode}
-	asNode, err := verdict.Ask(view, tables, q)
+	forwarded, err := verdict.Ask(view, tables, q)
 	if err != nil {
 		return nil, err
 	}
@@ -58,7 +57,7 @@ func changesForOutside(view fsm.View, tables verdict.TablesOf, q verdict.Questio
 		if err != nil {
 			return nil, err
 		}
-		if a.Allowed() != asNode.Allowed() {
+		if a.Allowed() != forwarded.Allowed() {
 			changes = append(changes, changeOf(a))
 		}
 	}
@@ -99,14 +98,14 @@ func changeOf(a *verdict.Answer) string {
 	return fmt.Sprintf("%s: %s -> %s on %s", kind, a.From, a.To, policy.Port{Protocol: a.Protocol, First: a.Port, Last: a.Port})
 }
 
-// comparePings reports the policies for nodes that deny the pings of another node.
-func (p *packets) comparePings() error {
+// compareNodes reports the policies for nodes that deny the pings or the tunnel of another node.
+func (p *packets) compareNodes() error {
 	if p.cluster.NoHostFirewall {
 		return nil
 	}
 	nodes := slices.Collect(p.cluster.View.Nodes())
 	for _, x := range p.policies {
-		if !slices.ContainsFunc(x.Specs, func(spec policy.Spec) bool { return spec.Nodes }) {
+		if !cilium.SelectsNodes(x) {
 			continue
 		}
 		i := slices.IndexFunc(nodes, func(n *fsm.Node) bool { return selectsNode(x, n) })
@@ -116,7 +115,7 @@ func (p *packets) comparePings() error {
 		if i < 0 || len(nodes) == 1 {
 			continue
 		}
-		changes, err := openedPings(p.cluster.View, nodes[i], nodes[(i+1)%len(nodes)])
+		changes, err := p.exemptPackets(nodes[i], nodes[(i+1)%len(nodes)])
 		if err != nil {
 			return err
 		}
@@ -132,22 +131,29 @@ func selectsNode(x *policy.Policy, n *fsm.Node) bool {
 	return slices.ContainsFunc(x.Specs, func(spec policy.Spec) bool { return spec.Selects(labels) })
 }
 
-// openedPings returns the pings between a node and another one that pass only since the first one has no say.
-func openedPings(view fsm.View, own, other *fsm.Node) (changes []string, _ error) {
-	const echoRequest = 8
-	for _, ends := range [][2]*fsm.Node{{other, own}, {own, other}} {
-		from, to := verdict.Party{Node: ends[0]}, verdict.Party{Node: ends[1]}
-		a, err := verdict.Ask(view, verdict.Projected(view), verdict.Question{From: from, To: to, Protocol: policy.ProtoICMP, Port: echoRequest})
+// exemptPackets returns the packets between a node and another one that pass only since the first one has no say.
+func (p *packets) exemptPackets(own, other *fsm.Node) (changes []string, _ error) {
+	questions := []verdict.Question{cilium.PingOf(other, own), cilium.PingOf(own, other)}
+	if !p.cluster.RoutesNatively {
+		questions = append(questions, p.cluster.TunnelOf(other, own), p.cluster.TunnelOf(own, other))
+	}
+	for _, q := range questions {
+		a, err := verdict.Ask(p.cluster.View, verdict.Projected(p.cluster.View), q)
 		if err != nil {
 			return nil, err
 		}
 		side := a.Ingress
-		if ends[0] == own {
+		if q.From.Node == own {
 			side = a.Egress
 		}
-		if side.Reason == verdict.AlwaysOpen {
-			changes = append(changes, changeOf(a))
+		if side.Reason != verdict.AlwaysOpen {
+			continue
 		}
+		change := changeOf(a)
+		if q.Protocol == policy.ProtoUDP {
+			change += ", which carries all connections between their pods"
+		}
+		changes = append(changes, change)
 	}
 	return changes, nil
 }

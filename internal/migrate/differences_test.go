@@ -88,10 +88,10 @@ func TestEachDifferenceNamesItsConnections(t *testing.T) {
 			`labels: "!tier"`, cnpFor("db", "ingress: [{fromEndpoints: [{matchLabels: {tier: a}}]}]"), "opened: shop/web -> shop/db on all ports",
 		},
 		"refused":       {"", cnpFor("db", "ingress: [{fromNodes: [{matchLabels: {pool: a}}]}]"), "closed: "},
-		"open-on-nodes": {"hostFirewall: {enabled: true}", ofNodes, "on 8/ICMP"},
+		"open-on-nodes": {"hostFirewall: {enabled: true}", ofNodes, "on 8472/UDP, which carries"},
 		"node-port": {
-			"kubeProxyReplacement: true\nk8sServiceHost: api\nk8sServicePort: 6443", cnpFor("web", "ingress: [{fromEntities: [cluster]}]"),
-			"closed: reserved:world -> shop/web-0 on 8080/TCP",
+			"kubeProxyReplacement: true\nk8sServiceHost: api\nk8sServicePort: 6443", cnpFor("web", "ingress: [{fromCIDR: [192.0.2.0/24]}]"),
+			"opened: 192.0.2.0 -> shop/web-0 on 8080/TCP",
 		},
 	}
 	manual, err := os.ReadFile("../../docs/reference/cilium.md")

@@ -165,8 +165,6 @@ func TestMigratePassesOnlyObjectsThatWork(t *testing.T) {
 			named(`name: a, annotations: {link: "https://${DOMAIN}"}`),
 			ciliumPolicyOf(rules + `, description: "${APP}"`), selects(`a: "yes"`), ports("port: http"),
 			service(`annotations: {hostname: "a.${DOMAIN}"}`, "ports: [{port: 80, targetPort: web}]"), service("", "ports: [{port: {{ .Port }}}]"),
-			selects("kubernetes.io/team: a") +
-				manifestOf("apps/v1", "Deployment", "name: a", "template: {metadata: {labels: {kubernetes.io/team: a}}}"),
 		},
 		"invalid": {
 			named("name: a, labels: {a: true}"), named("name: a, labels: {a: b c}"),
@@ -186,6 +184,10 @@ func TestMigratePassesOnlyObjectsThatWork(t *testing.T) {
 			manifestOf("cilium.io/v2alpha1", "CiliumL2AnnouncementPolicy", "name: a", `interfaces: ["${LAN}"]`),
 			manifestOf("networking.k8s.io/v1", "Ingress", "name: a", `ingressClassName: "${CLASS}"`),
 			egress("toEntities: [ingress]"), egress(`toEndpoints: [{matchLabels: {"reserved:ingress": ""}}]`),
+		},
+		"lacks": { // Cilium ignores this label
+			selects("kubernetes.io/team: a") +
+				manifestOf("apps/v1", "Deployment", "name: a, namespace: shop", "template: {metadata: {labels: {kubernetes.io/team: a}}}"),
 		},
 		"lacks unknown": {
 			manifestOf("cilium.io/v2", "CiliumClusterwideNetworkPolicy", "name: a",

@@ -166,7 +166,7 @@ func TestPolicyDiffAccountsForEachRule(t *testing.T) {
 		},
 		{
 			name: "an unknown service", before: web("{toEntities: [cluster]}"),
-			after: web("{toEntities: [cluster]}, {toServices: [{k8sService: {serviceName: s}}]}"),
+			after: web("{toEntities: [cluster]}, {toServices: [{k8sService: {serviceName: s, namespace: default}}]}"),
 			want:  "the members of service:default/s are not known",
 		},
 		{name: "groups by label", both: group("192.0.2.0/24"),

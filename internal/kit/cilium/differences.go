@@ -33,7 +33,7 @@ type Difference struct {
 // The differences that no policy can express.
 var (
 	OpenOnNodes = Difference{Name: "open-on-nodes", Effect: "applies a policy for nodes to pings between nodes, to DHCP and to the tunnel"}
-	NodePort    = Difference{Name: "node-port", Effect: "takes a client outside for a node if its backend is on another node"}
+	NodePort    = Difference{Name: "node-port", Effect: "loses the address of a client outside if its backend is on another node"}
 )
 
 // Differences returns the differences that a policy can express. Those that read the manifest again come first.

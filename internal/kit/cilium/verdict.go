@@ -6,7 +6,6 @@ import (
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/fsm/recorded"
 	"github.com/varve-net/varve/policy"
-	"github.com/varve-net/varve/projections"
 	"github.com/varve-net/varve/verdict"
 )
 
@@ -34,10 +33,16 @@ func (c *Cluster) Object(q verdict.Question) (*Objection, error) {
 	if err != nil {
 		return nil, err
 	}
-	if own.Allowed() && (own.Egress.Reason == verdict.AlwaysOpen || own.Ingress.Reason == verdict.AlwaysOpen) {
+	if isExempt(own) {
 		return &Objection{Difference: OpenOnNodes}, nil
 	}
 	policies := c.policiesFor(q)
+	if own.Allowed() && slices.ContainsFunc(policies, SelectsNodes) {
+		isLost, err := c.losesTunnel(q)
+		if isLost {
+			return &Objection{Difference: OpenOnNodes}, err
+		}
+	}
 	for _, d := range append(Differences(), uncorrected) {
 		read, changed := d.Read(c, policies)
 		if changed == nil {
@@ -50,6 +55,21 @@ func (c *Cluster) Object(q verdict.Question) (*Objection, error) {
 		}
 	}
 	return nil, nil //nolint:nilnil // there is none
+}
+
+// ObjectIfForwarded returns nil if the verdict for a client outside stays when another node forwards its connection.
+func (c *Cluster) ObjectIfForwarded(q verdict.Question) (o *Objection, _ error) {
+	tables := verdict.Remembered(verdict.Projected(c.View))
+	own, err := verdict.Ask(c.View, tables, q)
+	if err != nil {
+		return nil, err
+	}
+	q.From = c.ForwardedClient()
+	forwarded, err := verdict.Ask(c.View, tables, q)
+	if err == nil && forwarded.Allowed() != own.Allowed() {
+		o = &Objection{Difference: NodePort}
+	}
+	return o, err
 }
 
 // uncorrected is the difference of a log that lacks [fsm.CorrectionClusterAPIServer], which [Cluster.allows] adds.
@@ -87,7 +107,7 @@ func (c *Cluster) policiesFor(q verdict.Question) (all []*policy.Policy) {
 func (c *Cluster) allows(q verdict.Question, policies []*policy.Policy) (bool, error) {
 	var ends []fsm.EndpointRef
 	for _, end := range []verdict.Party{q.From, q.To} {
-		if end.Endpoint != nil && end.Endpoint.ID != projections.HostID {
+		if end.Endpoint != nil {
 			ends = append(ends, end.Endpoint.Ref)
 		}
 	}

@@ -1,6 +1,8 @@
 package states
 
 import (
+	"slices"
+
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/fsm/recorded"
 	"github.com/varve-net/varve/internal/kit/cilium"
@@ -9,17 +11,22 @@ import (
 	"github.com/varve-net/varve/verdict/finding"
 )
 
-// ciliumGaps returns a gap if Cilium runs, and reads a policy in a way that changes one of some answers.
+// ciliumGaps returns a gap if Cilium runs, and reads a policy in a way that changes one of some answers. The first is
+// for what the client dials.
 func ciliumGaps(view fsm.View, d *recorded.CNIProfile, answers []*verdict.Answer) []finding.Gap {
 	if d.Name != recorded.Cilium || d.Enforces == recorded.No {
 		return nil
 	}
 	cluster := cilium.Observed(view, d)
+	forwarded := forwardedAnswers(view, answers[0])
 	for _, a := range answers {
 		if a.Service != nil || a.Egress.Reason == verdict.NotEvaluated { // each backend has its own answer
 			continue
 		}
 		o, err := cluster.Object(a.Question)
+		if o == nil && err == nil && slices.Contains(forwarded, a) {
+			o, err = cluster.ObjectIfForwarded(a.Question)
+		}
 		if err != nil {
 			return []finding.Gap{{Kind: finding.UnreadSettings, Name: d.Name, Detail: err.Error()}}
 		}
@@ -33,4 +40,17 @@ func ciliumGaps(view fsm.View, d *recorded.CNIProfile, answers []*verdict.Answer
 		return []finding.Gap{gap}
 	}
 	return nil
+}
+
+// forwardedAnswers returns the answers for those backends that a client outside may reach through another node.
+func forwardedAnswers(view fsm.View, a *verdict.Answer) []*verdict.Answer {
+	if a.Service == nil {
+		return nil
+	}
+	return slices.DeleteFunc(slices.Clone(a.Service.Backends), func(b *verdict.Answer) bool {
+		if b.From.Endpoint != nil {
+			return true
+		}
+		return len(hidingNodes(view, &recorded.CNIProfile{HidesLocalClients: recorded.No}, b, a.Service.Ref)) == 0
+	})
 }
