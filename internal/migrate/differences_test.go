@@ -63,6 +63,9 @@ func TestEachDifferenceNamesItsConnections(t *testing.T) {
 	}
 	cases := map[string]struct{ values, policy, want string }{
 		"ingress-ip-block": {"", blockOfDB, "closed: shop/db, shop/web -> shop/db on 5432/TCP"},
+		"unlisted-section": {
+			"", strings.Replace(blockOfDB, "ingress:", "policyTypes: [Egress], ingress:", 1), "opened: ",
+		},
 		"missing-service": {
 			"", cnpFor("web", "egress: [{toServices: [{k8sService: {serviceName: gone, namespace: shop}}], "+tcp80+"}]"), "closed: shop/web -> ",
 		},

@@ -39,6 +39,7 @@ var (
 // Differences returns the differences that a policy can express. Those that read the manifest again come first.
 func Differences() []Difference {
 	return []Difference{
+		{Name: "unlisted-section", Effect: "also enforces the rules of a direction that policyTypes lacks", read: withAllSections},
 		{Name: "deny-services", Effect: "ignores toServices in a deny rule", read: denyWithoutServices},
 		{Name: "range-from-0", Effect: "allows all ports for port 0 with an endPort", read: rangeFromZero},
 		{Name: "range-from-name", Effect: "has another range for a named port with an endPort", read: rangeFromName},

@@ -18,22 +18,14 @@ import (
 
 type object = map[string]any
 
-// reread edits each rule in the manifest of a policy, if that has a field, and compiles the result.
-func reread(c *Cluster, p *policy.Policy, field string, edit func(section string, rule object) bool) *policy.Policy {
+// reread edits the manifest of a policy, if that has a field, and compiles the result.
+func reread(c *Cluster, p *policy.Policy, field string, edit func(manifest object) bool) *policy.Policy {
 	text, isGiven := c.Written[p.Ref]
 	if !isGiven {
 		text = []byte(p.Set.Manifest)
 	}
-	isCiliums := p.Ref.Kind == policy.KindCiliumNetworkPolicy || p.Ref.Kind == policy.KindCiliumClusterwideNetworkPolicy
 	var manifest object
-	if !isCiliums || !bytes.Contains(text, []byte(field)) || yaml.Unmarshal(text, &manifest) != nil {
-		return p
-	}
-	isChanged := false
-	for section, rule := range rulesOf(manifest) {
-		isChanged = edit(section, rule) || isChanged
-	}
-	if !isChanged {
+	if !bytes.Contains(text, []byte(field)) || yaml.Unmarshal(text, &manifest) != nil || !edit(manifest) {
 		return p
 	}
 	text, _ = json.Marshal(manifest) // it was JSON before
@@ -42,6 +34,19 @@ func reread(c *Cluster, p *policy.Policy, field string, edit func(section string
 		return nil
 	}
 	return parsed.Policy
+}
+
+// rereadRules is reread for each rule of a policy of Cilium's kinds.
+func rereadRules(c *Cluster, p *policy.Policy, field string, edit func(section string, rule object) bool) *policy.Policy {
+	if p.Ref.Kind != policy.KindCiliumNetworkPolicy && p.Ref.Kind != policy.KindCiliumClusterwideNetworkPolicy {
+		return p
+	}
+	return reread(c, p, field, func(manifest object) (isChanged bool) {
+		for section, rule := range rulesOf(manifest) {
+			isChanged = edit(section, rule) || isChanged
+		}
+		return isChanged
+	})
 }
 
 func rulesOf(manifest object) iter.Seq2[string, object] {
@@ -70,9 +75,29 @@ func objects(parent object, key string) (all []object) {
 	return all
 }
 
+// withAllSections adds to the policyTypes of a NetworkPolicy each direction that has rules.
+func withAllSections(c *Cluster, p *policy.Policy) *policy.Policy {
+	if p.Ref.Kind != policy.KindNetworkPolicy || p.Specs[0].DefaultDeny == [2]bool{true, true} {
+		return p
+	}
+	missing := "Ingress"
+	if p.Specs[0].DefaultDeny[policy.Ingress] {
+		missing = "Egress"
+	}
+	section := strings.ToLower(missing)
+	return reread(c, p, section, func(manifest object) bool {
+		spec, _ := manifest["spec"].(object)
+		if len(objects(spec, section)) == 0 {
+			return false
+		}
+		spec["policyTypes"] = []any{"Ingress", "Egress"}
+		return true
+	})
+}
+
 // denyWithoutServices leaves a deny rule that denies nobody, or with ports everybody.
 func denyWithoutServices(c *Cluster, p *policy.Policy) *policy.Policy {
-	return reread(c, p, "egressDeny", func(section string, rule object) bool {
+	return rereadRules(c, p, "egressDeny", func(section string, rule object) bool {
 		if section != "egressDeny" || rule["toServices"] == nil {
 			return false
 		}
@@ -83,7 +108,7 @@ func denyWithoutServices(c *Cluster, p *policy.Policy) *policy.Policy {
 
 // eachRange edits the ports that have an endPort. first is the text of their field port.
 func eachRange(c *Cluster, p *policy.Policy, edit func(section, first string, port object) bool) *policy.Policy {
-	return reread(c, p, "endPort", func(section string, rule object) (isChanged bool) {
+	return rereadRules(c, p, "endPort", func(section string, rule object) (isChanged bool) {
 		for _, entry := range objects(rule, "toPorts") {
 			for _, port := range objects(entry, "ports") {
 				if last, _ := port["endPort"].(float64); last > 0 {

@@ -23,6 +23,9 @@ func ciliumGaps(view fsm.View, d *recorded.CNIProfile, answers []*verdict.Answer
 		if a.Service != nil || a.Egress.Reason == verdict.NotEvaluated { // each backend has its own answer
 			continue
 		}
+		if gap := keptSource(view, a); gap != nil {
+			return gap
+		}
 		o, err := cluster.Object(a.Question)
 		if o == nil && err == nil && slices.Contains(forwarded, a) {
 			o, err = cluster.ObjectIfForwarded(a.Question)
@@ -53,4 +56,17 @@ func forwardedAnswers(view fsm.View, a *verdict.Answer) []*verdict.Answer {
 		}
 		return len(hidingNodes(view, &recorded.CNIProfile{HidesLocalClients: recorded.No}, b, a.Service.Ref)) == 0
 	})
+}
+
+// keptSource returns a gap if an answer takes a pod for its node, and the policy of the other node that it dials tells the two apart.
+func keptSource(view fsm.View, a *verdict.Answer) []finding.Gap {
+	if a.From.Endpoint == nil || a.To.Endpoint != nil || a.Ingress.Reason == verdict.NoPolicy {
+		return nil
+	}
+	asPod, err := verdict.Ask(view, verdict.Projected(view), a.Question)
+	if err != nil || asPod.Allowed() == (a.Egress.Allowed && a.Ingress.Allowed) { // the caller asks again, and reports the error
+		return nil
+	}
+	outcome := map[bool]string{true: Allowed, false: Denied}[asPod.Allowed()]
+	return []finding.Gap{{Kind: finding.OtherSource, Subject: recorded.Cilium, Detail: "of its pod", Reason: outcome}}
 }
