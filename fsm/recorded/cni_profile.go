@@ -3,7 +3,9 @@ package recorded
 import (
 	"net/netip"
 	"regexp"
+	"slices"
 	"strings"
+	"sync"
 )
 
 // NoteCNIProfile is the stream of the notes that have a [CNIProfile].
@@ -105,8 +107,18 @@ type LabelFilter struct {
 
 // LabelFilter returns Cilium's filter. The error is about a pattern of Labels.
 func (d *CNIProfile) LabelFilter() (LabelFilter, error) {
+	if len(d.Labels) == 0 {
+		return defaultLabelFilter()
+	}
+	return newLabelFilter(d.Labels)
+}
+
+// defaultLabelFilter saves compiling Cilium's patterns for each answer.
+var defaultLabelFilter = sync.OnceValues(func() (LabelFilter, error) { return newLabelFilter(nil) })
+
+func newLabelFilter(further []string) (LabelFilter, error) {
 	var f LabelFilter
-	for i, pattern := range append(ciliumLabels[:len(ciliumLabels):len(ciliumLabels)], d.Labels...) {
+	for i, pattern := range slices.Concat(ciliumLabels, further) {
 		source, rest, hasSource := strings.Cut(pattern, ":")
 		if hasSource {
 			pattern = rest

@@ -2404,7 +2404,7 @@ func (x *WhyResponse) GetDoubts() []*findingpb.Finding {
 	return nil
 }
 
-// AuditEvidence is what the flow records have of the connections in a question. It never changes the outcome.
+// AuditEvidence is what the flow records have of the connections in a question. It changes the outcome only at a recorder.
 type AuditEvidence struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// What has happened to the last connections.

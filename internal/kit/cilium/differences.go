@@ -24,6 +24,8 @@ type Difference struct {
 	// Effect says what Cilium does, as the rest of a sentence that begins with "it".
 	Effect string
 
+	// isRecorded says that a recorder allows for it already, by its labels of pods or by [recorded.CNIProfile.MayIgnore].
+	isRecorded bool
 	// isIn reports whether a known version has the difference. nil: all have it.
 	isIn func(*recorded.CNIProfile) bool
 	// read returns its argument if Cilium reads that as varve does, and nil if Cilium ignores it.
@@ -43,8 +45,8 @@ func Differences() []Difference {
 		{Name: "deny-services", Effect: "ignores toServices in a deny rule", read: denyWithoutServices},
 		{Name: "range-from-0", Effect: "allows all ports for port 0 with an endPort", read: rangeFromZero},
 		{Name: "range-from-name", Effect: "has another range for a named port with an endPort", read: rangeFromName},
-		{Name: "refused", Effect: "refuses the whole policy, since a setting that it needs is off", read: refused},
-		{Name: "ignored-labels", Effect: "leaves a label that the policy selects by out of identities", read: withoutIgnoredLabels},
+		{Name: "refused", Effect: "refuses the whole policy, since a setting that it needs is off", read: refused, isRecorded: true},
+		{Name: "ignored-labels", Effect: "ignores a label that the policy selects by", read: withoutIgnoredLabels, isRecorded: true},
 		{Name: "negative-selector", Effect: "also matches nodes or the world with a selector of endpoints", read: eachRule(matchReserved)},
 		{Name: "negative-group-selector", Effect: "matches every peer with this cidrGroupSelector", read: eachRule(matchBeyondGroups)},
 		{Name: "whole-range-group", Effect: "matches nothing with a /0 in a CIDR group, in dual stack", read: withoutWholeRanges},

@@ -44,6 +44,9 @@ func (c *Cluster) Object(q verdict.Question) (*Objection, error) {
 		}
 	}
 	for _, d := range append(Differences(), uncorrected) {
+		if d.isRecorded {
+			continue
+		}
 		read, changed := d.Read(c, policies)
 		if changed == nil {
 			continue
@@ -70,6 +73,23 @@ func (c *Cluster) ObjectIfForwarded(q verdict.Question) (o *Objection, _ error) 
 		o = &Objection{Difference: NodePort}
 	}
 	return o, err
+}
+
+// Objections returns the differences that concern a policy of the log, each with the first such policy.
+func (c *Cluster) Objections() (all []Objection) {
+	var policies []*policy.Policy
+	for p := range c.View.Policies() {
+		policies = append(policies, AsWritten(p.Policy))
+	}
+	for _, d := range Differences() {
+		if d.isRecorded {
+			continue
+		}
+		if _, changed := d.Read(c, policies); changed != nil {
+			all = append(all, Objection{d, changed[0].Ref})
+		}
+	}
+	return all
 }
 
 // uncorrected is the difference of a log that lacks [fsm.CorrectionClusterAPIServer], which [Cluster.allows] adds.

@@ -255,6 +255,9 @@ func UnknownOfCNI(ctx context.Context, p *past.Past, view fsm.View) (all []strin
 	if d.Unread != "" {
 		all = append(all, "the settings of "+d.Name+": "+d.Unread)
 	}
+	if d.Name == recorded.Cilium {
+		all = append(all, otherReadings(view, d)...)
+	}
 	facts := []recorded.Fact{d.BlocksMatchPods, d.BlocksMatchNodes, d.SelectsHostPods, d.DeniesOtherProtocols, d.HidesLocalClients}
 	if d.Name != recorded.Cilium || slices.Contains(facts, recorded.Unknown) {
 		all = append(all, "what this CNI does with ipBlocks, nodes, clients outside and other protocols; `varve audit why` checks one connection")
