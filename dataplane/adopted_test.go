@@ -60,3 +60,57 @@ func TestDriftOfAdoptedInterface(t *testing.T) {
 		t.Errorf("repair after its removal: %v, %v; want ErrNoInterface", found, err)
 	}
 }
+
+// A passive node adopts an interface, but leaves its packets to the programs of the other network.
+func TestPassiveNodeAttachesNoPrograms(t *testing.T) {
+	t.Parallel()
+	ctx := t.Context()
+	w := newNode(t, nil)
+	w.check(w.Close())
+	w.config.Passive = true
+	w.open()
+	w.check(w.SetupNode(ctx, gateways))
+	w.start(nil, "a")
+	other := newNS(t, "passive")
+	w.wire(other, "theirs", netip.MustParsePrefix("198.51.100.0/24"))
+	spec, err := w.FindInterface(ctx, other.Path(), "")
+	w.check(err)
+	ifindex, err := w.EnsureInterface(ctx, spec)
+	w.check(err)
+	wantNoPrograms := func(when string) {
+		t.Helper()
+		attached, err := w.objs.Attached()
+		if want := []int{w.bind[w.pods["a"].id]}; err != nil || !slices.Equal(attached, want) {
+			t.Errorf("%s: programs at the interfaces %v, %v; want them only at %v", when, attached, err, want)
+		}
+	}
+
+	w.check(w.node.Do(func() error { return w.Dataplane.node.Guard.Attach(ifindex) })) // as an earlier run has done
+	w.check(w.ActivateInterface(ctx, spec))
+	wantNoPrograms("after the adoption")
+
+	adopted := datapath.Bound{InterfaceSpec: spec, Ifindex: ifindex}
+	if got, err := w.SuspectInterfaces(ctx, []datapath.Bound{adopted}); err != nil || len(got) > 0 {
+		t.Errorf("suspects %q, %v; want none", got, err)
+	}
+	_, err = w.RepairInterface(ctx, adopted)
+	w.check(err)
+	wantNoPrograms("after a repair")
+}
+
+// A reply to a proxy goes back to the interface by which it has come, if the map devices has that one. Cilium's tunnel would drop it.
+func TestRepliesToProxiesAvoidCiliumsTunnel(t *testing.T) {
+	t.Parallel()
+	ctx := t.Context()
+	w := newNode(t, nil)
+	const script = "ip link add cilium_vxlan index 700 type vxlan external; ip link add flannel.1 index 701 type vxlan id 1 dstport 4789"
+	_, err := w.node.Output(ctx, "sh", "-ec", script)
+	w.check(err)
+	w.check(w.interfaces.RefreshDevices(ctx))
+	for index, want := range map[uint32]bool{700: false, 701: true} {
+		var device abi.Device
+		if err := w.objs.Devices.Lookup(index, &device); (err == nil) != want {
+			t.Errorf("interface %d: %v; want it in the map: %t", index, err, want)
+		}
+	}
+}

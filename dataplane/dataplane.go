@@ -51,6 +51,8 @@ type Config struct {
 	NoServices, NoDNSProxy bool // these features stay off, so their maps start tiny
 	NewFlowEvents          bool // send an event for each allowed flow
 	AnswerDenials          bool // containers get an ICMP error if policy denies their packets
+	// Passive leaves adopted interfaces without programs, because their network enforces policies with its own.
+	Passive bool
 	// BBR makes BBR the congestion control of TCP on the node and in new containers. With BBRHostOnly, new containers
 	// get CUBIC.
 	BBR, BBRHostOnly bool
@@ -149,7 +151,7 @@ func (d *Dataplane) wire(ns *netspace.Namespace) {
 	})
 	d.tunnel = overlay.New(d.node, d.uplinks)
 	interfaces := iface.Config{
-		Master: c.Master, Flows: d.flows, Uplinks: d.uplinks,
+		Master: c.Master, Passive: c.Passive, Flows: d.flows, Uplinks: d.uplinks,
 		PutEndpoint: func(k abi.EndpointKey, v abi.EndpointValue) error { return d.syncer.putEndpoint(k, v) },
 		PutAddress:  func(k abi.IPCacheKey, v abi.IPCacheValue) error { return d.syncer.putAddress(k, v) },
 	}

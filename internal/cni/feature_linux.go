@@ -46,9 +46,11 @@ func (a *agent) addSettings(l *setting.List, _ *node.Config) {
 		"with --cni: rename the configurations of other CNIs to *.varve_bak").
 		Helm("cni.exclusive").Example(false).Always()
 	l.Choice((*string)(&a.place.Chaining), "cni-chaining-mode", string(cniconf.ChainNone), "CNI chaining: another "+
-		"plugin connects containers, and varve applies policy: none, flannel, or generic-veth for any plugin that makes veth pairs",
-		string(cniconf.ChainNone), string(cniconf.ChainVeth), string(cniconf.ChainFlannel)).
-		Helm("cni.chainingMode").Comment("generic-veth or flannel: another plugin connects pods; see docs/networking/cni-chaining.md").
+		"plugin connects containers, and varve applies policy: none, flannel, or generic-veth for any plugin that makes veth pairs; "+
+		"with passive, varve only records the containers, and the other plugin applies policy",
+		string(cniconf.ChainNone), string(cniconf.ChainVeth), string(cniconf.ChainFlannel), string(cniconf.ChainPassive)).
+		Helm("cni.chainingMode").
+		Comment("generic-veth, flannel or passive: another plugin connects pods; see docs/networking/cni-chaining.md").
 		Example("generic-veth").
 		Needs("encryption.enabled=false").Needs("ipam.mode=cluster-pool") // another network carries the packets
 	l.Add(&a.version, "cni-version", plugin.DefaultVersion,

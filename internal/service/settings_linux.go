@@ -77,6 +77,8 @@ func (a *agent) checkSettings(c *node.Config, p *setting.Problems) {
 	p.Refuse(c.LBMode != "" && c.LBMode != vip.ModeSNAT && !vip.IsDirectMode(c.LBMode), "bpf-lb-mode: %q; give snat, dsr or hybrid", c.LBMode)
 	p.Refuse(vip.IsDirectMode(c.LBMode) && c.RecordedLBMode() == vip.ModeNone,
 		"bpf-lb-mode: %s needs kube-proxy-replacement and datapath-mode veth; give snat", c.LBMode)
+	p.Refuse(c.CNI.Passive() && c.Services != nil, "cni-chaining-mode: passive needs kube-proxy-replacement=false, "+
+		"since varve would deliver external clients past the other network's policies")
 	if _, _, err := net.SplitHostPort(a.healthAddress); a.healthAddress != "" && a.healthAddress != node.ClusterAddressOff {
 		p.Refuse(err != nil, "kube-proxy-replacement-healthz-bind-address: %q; give a port such as :10256, an address with one, or off",
 			a.healthAddress)

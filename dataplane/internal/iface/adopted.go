@@ -152,11 +152,14 @@ func (a *adoptedInterfaces) find(ctx context.Context, s datapath.InterfaceSpec) 
 
 // activate attaches the programs to an interface that is in use. Before that, it
 // adds the existing connections of the container to conntrack. Otherwise a server's reply
-// would look like a new connection from the server.
+// would look like a new connection from the server. A passive node removes the programs of an earlier run instead.
 func (a *adoptedInterfaces) activate(ctx context.Context, s datapath.InterfaceSpec) error {
 	ifindex, err := a.find(ctx, s)
 	if err != nil {
 		return err
+	}
+	if a.config.Passive {
+		return a.node.WithPins(func() error { return a.node.Guard.Detach(ifindex) })
 	}
 	a.node.Pins.Lock()
 	defer a.node.Pins.Unlock()
@@ -248,7 +251,7 @@ func (a *adoptedInterfaces) suspects(ctx context.Context, all []datapath.Bound) 
 	}
 	err = a.node.WithPins(func() error {
 		for _, b := range all {
-			if links[b.Ifindex] == nil || !a.hasPrograms(b.Ifindex) {
+			if links[b.Ifindex] == nil || (!a.config.Passive && !a.hasPrograms(b.Ifindex)) {
 				hostNames = append(hostNames, b.HostName)
 			}
 		}
@@ -264,6 +267,9 @@ func (a *adoptedInterfaces) repair(ctx context.Context, b datapath.Bound) ([]dat
 	}
 	if links[b.Ifindex] == nil {
 		return goneInterface(b), nil
+	}
+	if a.config.Passive {
+		return nil, nil
 	}
 	return a.repairPrograms(b)
 }

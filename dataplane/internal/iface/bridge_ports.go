@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
@@ -88,8 +89,12 @@ func LeftPorts(ctx context.Context, node *netspace.Namespace) (found []kernel.Le
 	return found, err
 }
 
+// ciliumPrefix begins the names of Cilium's own interfaces. The programs send no packet back to these, but to the
+// loopback: Cilium's tunnel drops a packet that arrives without a tunnel header.
+const ciliumPrefix = "cilium_"
+
 // RefreshDevices updates the map devices. For each interface of the node, except for the
-// host sides of containers, it contains the MAC address at which the host receives packets.
+// host sides of containers and Cilium's own, it contains the MAC address at which the host receives packets.
 // An interface in a bridge has that of the bridge. It also calls openPorts.
 func (set *Set) RefreshDevices(ctx context.Context) error {
 	links, err := set.node.Links(ctx)
@@ -109,7 +114,7 @@ func (set *Set) RefreshDevices(ctx context.Context) error {
 			want[uint32(a.Index)] = abi.Device{MAC: [6]byte(master.HardwareAddr)}
 			continue
 		}
-		if len(a.HardwareAddr) == 6 && !set.node.Owner.IsHostSide(l) {
+		if len(a.HardwareAddr) == 6 && !set.node.Owner.IsHostSide(l) && !strings.HasPrefix(a.Name, ciliumPrefix) {
 			want[uint32(a.Index)] = abi.Device{MAC: [6]byte(a.HardwareAddr)}
 		}
 	}

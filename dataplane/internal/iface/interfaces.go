@@ -32,6 +32,8 @@ var (
 type Config struct {
 	// Master is the interface for which containers get IPVLAN slaves; empty: they get veth pairs.
 	Master string
+	// Passive leaves adopted interfaces without programs.
+	Passive bool
 	// Congestion is the congestion control for new containers; zero: they keep theirs.
 	Congestion netspace.Sysctl
 	Flows      *conntrack.Table

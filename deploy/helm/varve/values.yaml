@@ -199,7 +199,7 @@ cni:
   confPath: /etc/cni/net.d
   binPath: /opt/cni/bin
   exclusive: true # with cni.install: rename the configurations of other CNIs to *.varve_bak
-  chainingMode: none # generic-veth or flannel: another plugin connects pods; see docs/networking/cni-chaining.md
+  chainingMode: none # generic-veth, flannel or passive: another plugin connects pods; see docs/networking/cni-chaining.md
   version: 1.0.0 # version of CNI in the configuration; 1.1.0 lets runtimes ask for the plugin's status, and containerd 1.6 refuses it
 flannel:
   masterDevice: "" # of the pods of another CNI, apply policy only to those on this bridge, such as cni0

@@ -90,19 +90,17 @@ func (p *Installer) install() error {
 	if err != nil {
 		return err
 	}
-	path := filepath.Join(p.ConfDir, confFile)
-	old, err := os.ReadFile(path)
-	if !p.Exclusive {
-		conf = keepAppended(conf, old)
+	err = p.writeConf(confFile, conf)
+	if err != nil {
+		return err
 	}
-	if err != nil || !bytes.Equal(old, conf) {
-		if err := os.MkdirAll(p.ConfDir, 0o755); err != nil {
-			return err
-		}
-		if err := durable.Replace(path, 0o644, func(w io.Writer) error { _, err := w.Write(conf); return err }); err != nil {
-			return err
-		}
-		p.Logger.Info("installed the CNI configuration for container runtimes", "configuration", path)
+	if (p.Exclusive || chained) && p.hasCilium() {
+		err = p.writeConf(cniconf.EarlyFile, conf)
+	} else {
+		err = removeIfExists(filepath.Join(p.ConfDir, cniconf.EarlyFile))
+	}
+	if err != nil {
+		return err
 	}
 	if !p.Exclusive || chained {
 		return nil
@@ -114,6 +112,43 @@ func (p *Installer) install() error {
 			continue
 		}
 		p.Logger.Info("renamed another network's configuration", "file", other, "to", other+backupSuffix)
+	}
+	return err
+}
+
+// writeConf writes the configuration to a file of ConfDir, unless the file has it already.
+func (p *Installer) writeConf(name string, conf []byte) error {
+	path := filepath.Join(p.ConfDir, name)
+	old, err := os.ReadFile(path)
+	if !p.Exclusive {
+		conf = keepAppended(conf, old)
+	}
+	if err == nil && bytes.Equal(old, conf) {
+		return nil
+	}
+	if err := os.MkdirAll(p.ConfDir, 0o755); err != nil {
+		return err
+	}
+	if err := durable.Replace(path, 0o644, func(w io.Writer) error { _, err := w.Write(conf); return err }); err != nil {
+		return err
+	}
+	p.Logger.Info("installed the CNI configuration for container runtimes", "configuration", path)
+	return nil
+}
+
+// hasCilium reports whether ConfDir has Cilium's configuration. A renamed one counts, because Cilium writes the file
+// again at each start. Runtimes must not use it until the next rename.
+func (p *Installer) hasCilium() bool {
+	return slices.ContainsFunc([]string{cniconf.CiliumFile, cniconf.CiliumFile + backupSuffix}, func(name string) bool {
+		_, err := os.Stat(filepath.Join(p.ConfDir, name))
+		return err == nil
+	})
+}
+
+func removeIfExists(path string) error {
+	err := os.Remove(path)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
 	}
 	return err
 }
@@ -341,7 +376,8 @@ func Leftovers(confDir, binDir, cacheDir, socket string) (found []Leftover, err 
 	if found, err = cachedConfigs(cacheDir, socket); err != nil {
 		return nil, err
 	}
-	for _, path := range []string{filepath.Join(confDir, confFile), filepath.Join(binDir, Plugin)} {
+	own := []string{filepath.Join(confDir, cniconf.EarlyFile), filepath.Join(confDir, confFile), filepath.Join(binDir, Plugin)}
+	for _, path := range own {
 		if _, err := os.Stat(path); err == nil {
 			found = append(found, Leftover{path, "remove: runtimes then do not use varve any more", func() error { return os.Remove(path) }})
 		}

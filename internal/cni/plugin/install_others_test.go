@@ -63,3 +63,40 @@ func TestFilesOfOthersStay(t *testing.T) {
 		}
 	}
 }
+
+// Cilium's configuration sorts before varve's usual one, and Cilium writes it again at each start.
+func TestRuntimesReadVarveBeforeCilium(t *testing.T) {
+	const cilium = `{"cniVersion": "1.0.0", "name": "cilium", "plugins": [{"type": "cilium-cni"}]}`
+	must := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	p := newInstaller(t, map[string]string{cniconf.CiliumFile: cilium})
+	for _, chaining := range []cniconf.Chaining{cniconf.ChainPassive, cniconf.ChainVeth, cniconf.ChainNone, cniconf.ChainVeth} {
+		p.Chaining = chaining
+		must(p.install())
+		must(p.install())
+		must(os.WriteFile(filepath.Join(p.ConfDir, cniconf.CiliumFile), []byte(cilium), 0o644))
+		files, err := filepath.Glob(p.ConfDir + "/*.conflist")
+		must(err)
+		first, err := os.ReadFile(files[0])
+		must(err)
+		isChained := strings.Contains(string(first), "cilium-cni")
+		if strings.Count(string(first), Plugin) != 1 || isChained != (chaining != cniconf.ChainNone) {
+			t.Errorf("%s: runtimes read %s:\n%s", chaining, files[0], first)
+		}
+	}
+
+	left, err := Leftovers(p.ConfDir, p.BinDir, t.TempDir(), p.Socket)
+	must(err)
+	for _, l := range left {
+		must(l.Remove())
+	}
+	files, err := filepath.Glob(p.ConfDir + "/*.conflist")
+	must(err)
+	if len(files) != 1 || filepath.Base(files[0]) != cniconf.CiliumFile {
+		t.Errorf("after the cleanup the folder has %q, want only Cilium's configuration", files)
+	}
+}

@@ -242,6 +242,9 @@ func (c *CNI) Chained() bool {
 	return c != nil && cmp.Or(c.Chaining, cniconf.ChainNone) != cniconf.ChainNone
 }
 
+// Passive reports whether another plugin connects the containers and enforces their policies. c may be nil.
+func (c *CNI) Passive() bool { return c != nil && c.Chaining == cniconf.ChainPassive }
+
 // Encryption has the settings for encrypting packets to other nodes.
 type Encryption struct {
 	// KeyFile is the file with the keys that all nodes share (package ipsec). With Certificates it may be empty.

@@ -137,6 +137,7 @@ func (c *Config) KernelConfig(mapSizes map[string]uint32) dataplane.Config {
 		EnableIPv6:    c.EnableIPv6,
 		Encrypted:     c.Encryption != nil,
 		Master:        c.IPVLANMaster,
+		Passive:       c.CNI.Passive(),
 		BBR:           c.BBR,
 		BBRHostOnly:   c.BBRHostOnly,
 		NoDNSProxy:    c.DNSProxy == DNSProxyOff,

@@ -16,7 +16,14 @@ const (
 	Network = "varve"
 	// File is the name of varve's configuration. It sorts before others, since a runtime uses the first file.
 	File = "05-varve.conflist"
+	// CiliumFile is the name of Cilium's configuration. It sorts before File.
+	CiliumFile = "05-cilium.conflist"
+	// EarlyFile is the name of a copy of varve's configuration that sorts before CiliumFile.
+	EarlyFile = "04-varve.conflist"
 )
+
+// isOwn reports whether a file name is that of varve's configuration.
+func isOwn(name string) bool { return name == File || name == EarlyFile }
 
 // Config is the configuration of a network, or of one plugin in it.
 type Config struct {
@@ -35,7 +42,7 @@ type Config struct {
 func Others(dir string) (found []Config, err error) {
 	entries, err := os.ReadDir(dir)
 	for _, e := range entries {
-		if e.Name() == File || e.IsDir() || !slices.Contains([]string{".conf", ".conflist", ".json"}, filepath.Ext(e.Name())) {
+		if isOwn(e.Name()) || e.IsDir() || !slices.Contains([]string{".conf", ".conflist", ".json"}, filepath.Ext(e.Name())) {
 			continue
 		}
 		c := Config{Path: filepath.Join(dir, e.Name())}
@@ -65,5 +72,5 @@ func (c Config) Bypasses() bool {
 		return c.Delegates[0].Bypasses()
 	}
 	// Without such an ending, the name is that of a folder or of an object in Kubernetes.
-	return strings.HasPrefix(filepath.Ext(c.ClusterNetwork), ".conf") && filepath.Base(c.ClusterNetwork) != File
+	return strings.HasPrefix(filepath.Ext(c.ClusterNetwork), ".conf") && !isOwn(filepath.Base(c.ClusterNetwork))
 }
