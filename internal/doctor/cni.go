@@ -24,6 +24,12 @@ func (c CNI) others() ([]cniconf.Config, error) {
 	return others, err
 }
 
+// has reports whether ConfDir has a file.
+func (c CNI) has(name string) bool {
+	_, err := os.Stat(filepath.Join(c.ConfDir, name))
+	return err == nil
+}
+
 func (c Config) checkCNI() (found []Finding, err error) {
 	if c.CNI == nil {
 		return nil, nil
@@ -38,13 +44,25 @@ func (c Config) checkCNI() (found []Finding, err error) {
 			found = append(found, f)
 		}
 	}
+	if c.Running && c.CNI.has(cniconf.File+".cilium_bak") && !c.CNI.has(cniconf.File) {
+		return append(found, Finding{
+			Severity: Fault, unnoticed: true,
+			Problem: "Cilium renames varve's configuration in " + c.CNI.ConfDir,
+			Breaks:  "runtimes do not call varve for new containers",
+			Remedy:  "give Cilium the Helm value cni.exclusive=false, and restart its agents",
+		}), nil
+	}
+	first := cniconf.File
+	if c.CNI.has(cniconf.EarlyFile) {
+		first = cniconf.EarlyFile
+	}
 	others, err := c.CNI.others()
 	for _, other := range others {
 		if c.CNI.Exclusive && !other.IsMultus() {
 			continue // the agent renames it
 		}
 		// Runtimes use only the first configuration. podman can choose another one, so it may be there on purpose.
-		if filepath.Base(other.Path) < cniconf.File && other.Bypasses() {
+		if filepath.Base(other.Path) < first && other.Bypasses() {
 			f := Finding{
 				Severity: Warning, Problem: fmt.Sprintf("runtimes read %s before varve's configuration", other.Path),
 				Breaks: "new containers get neither varve's network nor its policies",

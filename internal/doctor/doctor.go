@@ -63,6 +63,7 @@ type CNI struct {
 	Exclusive       bool // it renames the configurations of other networks
 	Chained         bool // it adds its plugin to the configuration of another network
 	Flannel         bool // that network is flannel
+	Passive         bool // that network enforces the policies, and varve does not
 }
 
 // Severity says how bad a finding is.

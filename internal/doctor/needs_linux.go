@@ -46,6 +46,7 @@ func MachineNeeds(c *node.Config) Config {
 			BinDir:    c.CNI.BinDir,
 			Exclusive: c.ReplacesOtherNetworks(),
 			Chained:   c.CNI.Chained(),
+			Passive:   c.CNI.Passive(),
 			Flannel:   c.CNI.Chaining == cniconf.ChainFlannel,
 		}
 	}

@@ -51,6 +51,9 @@ func (c Config) otherNetworks(ctx context.Context, surveyor *othernet.Surveyor) 
 		return nil, nil, err
 	}
 	unseen := machine.Unseen
+	if c.CNI != nil && c.CNI.Passive {
+		beside = append(beside, "varve is passive, and enforces no policy for this node's containers")
+	}
 	for _, p := range machine.Networks {
 		acting := slices.DeleteFunc(slices.Clone(p.Objects), func(o othernet.Object) bool { return o.Idle })
 		covering, cidr := c.coveringObject(acting)

@@ -197,19 +197,24 @@ func (s *survey) findOwner(r Route, ciliumCIDRs []netip.Prefix) *Network {
 	return nil
 }
 
-// findCiliumRules finds the routing rules of Cilium's proxy. varve has the same rule to the proxy, at another priority.
+// findCiliumRules finds the routing rules of Cilium's proxy and IPsec. varve has the same rule to the proxy, at another
+// priority.
 func (s *survey) findCiliumRules(ctx context.Context) error {
-	const toProxyPriority, fromProxyTable, fromProxyMark = 9, 2005, 0xa00
+	const toProxyPriority, fromProxyTable, ipsecTable = 9, 2005, 200
+	const fromIngressProxy, fromEgressProxy = 0xa00, 0xb00 // marks
 	for i, family := range []int{netlink.FAMILY_V4, netlink.FAMILY_V6} {
 		rules, err := netdump.Whole(ctx, func() ([]netlink.Rule, error) { return s.handle.RuleList(family) })
 		if err != nil && !errors.Is(err, unix.EAFNOSUPPORT) {
 			return fmt.Errorf("routing rules: %w", err)
 		}
 		for _, r := range slices.Backward(rules) {
-			fromProxy := r.Table == fromProxyTable && r.Mark == fromProxyMark
+			fromProxy := r.Table == fromProxyTable && (r.Mark == fromIngressProxy || r.Mark == fromEgressProxy)
+			decrypted := r.Table == ipsecTable && r.Mark == ciliumMarkDecrypt
 			toProxy := r.Table == abi.ProxyTable && r.Priority == toProxyPriority && s.found[Cilium] != nil
-			if fromProxy || toProxy {
-				command := fmt.Sprintf("%s rule del pref %d lookup %d", [...]string{"ip", "ip -6"}[i], r.Priority, r.Table)
+			if fromProxy || toProxy || decrypted {
+				// The mark tells the two rules from the proxy apart.
+				command := fmt.Sprintf("%s rule del pref %d fwmark %#x/%#x lookup %d",
+					[...]string{"ip", "ip -6"}[i], r.Priority, r.Mark, ciliumMarkMask, r.Table)
 				s.add(Cilium, Object{Kind: RuleKind, Name: "routing rules", Commands: []string{command}, Idle: toProxy})
 			}
 		}

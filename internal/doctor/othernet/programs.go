@@ -154,6 +154,20 @@ func (s *survey) addAttached(id ebpf.ProgramID, at, detach string) error {
 	return nil
 }
 
+// findCiliumPins notes the pins that keep Cilium's maps and programs in memory.
+func (s *survey) findCiliumPins() {
+	if s.found[Cilium] == nil {
+		return
+	}
+	for _, pattern := range []string{"cilium", "tc/globals/cilium_*"} {
+		pins, _ := filepath.Glob(filepath.Join(s.BPFFS, pattern)) // the patterns are valid
+		if len(pins) > 0 {
+			remove := "rm -r " + filepath.Join(hostBPFFS, pattern)
+			s.add(Cilium, Object{Kind: ProgramKind, Name: "BPF maps", Commands: []string{remove}, Idle: true})
+		}
+	}
+}
+
 // programName returns "" for a program that has gone. The library also reads all of its instructions.
 func programName(id ebpf.ProgramID) (string, error) {
 	p, err := ebpf.NewProgramFromID(id)

@@ -121,7 +121,8 @@ func (r *Surveyor) Survey(ctx context.Context, c Config) (Machine, error) {
 	if err := s.findDevicesAndRoutes(ctx); err != nil {
 		return Machine{}, err
 	}
-	s.Unseen = errors.Join(s.Unseen, s.findCiliumRules(ctx))
+	s.Unseen = errors.Join(s.Unseen, s.findCiliumRules(ctx), s.findCiliumIPsec(ctx))
+	s.findCiliumPins()
 	for _, n := range networks {
 		if p := s.found[n]; p != nil {
 			slices.SortStableFunc(p.Objects, func(a, b Object) int { return int(a.Kind - b.Kind) })
