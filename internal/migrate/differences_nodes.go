@@ -108,7 +108,7 @@ func (p *packets) compareNodes() error {
 		if !cilium.SelectsNodes(x) {
 			continue
 		}
-		i := slices.IndexFunc(nodes, func(n *fsm.Node) bool { return selectsNode(x, n) })
+		i := slices.IndexFunc(nodes, func(n *fsm.Node) bool { return cilium.SelectsNode(x, n) })
 		if i < 0 && !p.objects.HasNodes() {
 			p.doubt(p.places[x.Ref], cilium.OpenOnNodes, "give the Nodes, or --live, to see whether that matters")
 		}
@@ -124,11 +124,6 @@ func (p *packets) compareNodes() error {
 		}
 	}
 	return nil
-}
-
-func selectsNode(x *policy.Policy, n *fsm.Node) bool {
-	labels := policy.NodeLabels(abi.IdentityHost, n.AllLabels())
-	return slices.ContainsFunc(x.Specs, func(spec policy.Spec) bool { return spec.Selects(labels) })
 }
 
 // exemptPackets returns the packets between a node and another one that pass only since the first one has no say.

@@ -17,7 +17,7 @@ func TestVarveGivesCiliumsVerdicts(t *testing.T) {
 	differences := readDifferences(t)
 	for _, set := range measuredSets(t) {
 		t.Run(set.Name, func(t *testing.T) {
-			r := record(t, slices.Concat(cluster, set.Objects))
+			r := record(t, slices.Concat(cluster, set.Objects), withTunnels)
 			differing := map[bool][]probe{} // by varve's verdict
 			for i, p := range probes {
 				if allowed := r.answer(t, p).Allowed(); allowed != set.passed(i) {

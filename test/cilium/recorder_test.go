@@ -32,8 +32,8 @@ type recording struct {
 }
 
 // record runs a recorder until its log has all objects, and the notes about them. The log has all corrections, and
-// the setting policy-cidr-match-mode=cilium.
-func record(t *testing.T, objects []object) *recording {
+// the setting policy-cidr-match-mode=cilium. then may append further events.
+func record(t *testing.T, objects []object, then ...func(*memlog.Log)) *recording {
 	t.Helper()
 	server, kubeconfig := newAPIServer(t)
 	server.objects = objects
@@ -54,10 +54,24 @@ func record(t *testing.T, objects []object) *recording {
 		time.Sleep(5 * time.Second) // of the test's clock
 		_, err = source.Seen()
 		must(t, err)
+		stop()
+		running.Wait()
+		for _, change := range then {
+			change(l)
+		}
 	})
 	history := past.New(past.Config{Log: l, Cluster: policy.DefaultName})
 	view := l.View()
 	return &recording{view, verdict.Remembered(verdict.Projected(view)), &states.Reader{Node: recorded.Node, Log: l, Past: history}}
+}
+
+// withTunnels gives the nodes the tunnel addresses that agents announce, by which a pod keeps its identity at other nodes.
+func withTunnels(l *memlog.Log) {
+	for n := range l.View().Nodes() {
+		joined := n.Event()
+		joined.TunnelAddresses = joined.Addresses
+		l.Node(n.Name, &eventpb.Event{Payload: &eventpb.Event_NodeJoined{NodeJoined: joined}})
+	}
 }
 
 // hostOf gives a recorder the notes of a log, and leaves the settings as they are.

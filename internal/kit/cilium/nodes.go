@@ -3,6 +3,7 @@ package cilium
 import (
 	"cmp"
 	"slices"
+	"strconv"
 
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/fsm"
@@ -58,6 +59,32 @@ func (c *Cluster) losesTunnel(q verdict.Question) (bool, error) {
 	return false, nil
 }
 
+// losesAnyTunnel is losesTunnel for a client that may arrive at each node. Nodes that the same policies select count once.
+func (c *Cluster) losesAnyTunnel(q verdict.Question) (bool, error) {
+	seen := map[string]bool{}
+	ofNodes := slices.DeleteFunc(c.policiesFor(verdict.Question{}), func(p *policy.Policy) bool { return !SelectsNodes(p) })
+	if len(ofNodes) == 0 {
+		return false, nil
+	}
+	for n := range c.View.Nodes() {
+		var key []byte
+		for _, p := range ofNodes {
+			key = strconv.AppendBool(key, SelectsNode(p, n))
+		}
+		isEntry := !n.Left && len(n.Addresses) > 0 && n != c.nodeOf(q.To)
+		if !isEntry || seen[string(key)] {
+			continue
+		}
+		seen[string(key)] = true
+		q.From = verdict.Party{Node: n}
+		isLost, err := c.losesTunnel(q)
+		if isLost {
+			return true, err
+		}
+	}
+	return false, nil
+}
+
 // nodeOf returns the node that a party is or runs on; nil for one outside the cluster.
 func (c *Cluster) nodeOf(p verdict.Party) (n *fsm.Node) {
 	switch {
@@ -74,4 +101,10 @@ func (c *Cluster) nodeOf(p verdict.Party) (n *fsm.Node) {
 // SelectsNodes reports whether a policy is one for nodes.
 func SelectsNodes(p *policy.Policy) bool {
 	return slices.ContainsFunc(p.Specs, func(spec policy.Spec) bool { return spec.Nodes })
+}
+
+// SelectsNode reports whether a policy applies to a node.
+func SelectsNode(p *policy.Policy, n *fsm.Node) bool {
+	labels := policy.NodeLabels(abi.IdentityHost, n.AllLabels())
+	return slices.ContainsFunc(p.Specs, func(spec policy.Spec) bool { return spec.Selects(labels) })
 }

@@ -3,6 +3,7 @@ package cilium
 import (
 	"net/netip"
 	"slices"
+	"strings"
 
 	"github.com/varve-net/varve/fsm/recorded"
 	"github.com/varve-net/varve/log/eventpb"
@@ -28,17 +29,31 @@ func (c *Cluster) labelsOf(e policy.Entity) policy.Labels {
 }
 
 // matchReserved adds the entities whose labels meet a selector that does not ask for them.
-func matchReserved(c *Cluster, _ policy.Ref, r *policy.Rule) (isChanged bool) {
+func matchReserved(c *Cluster, ref policy.Ref, r *policy.Rule) (isChanged bool) {
+	var selectors []policy.Selector
+	for _, p := range r.Peers {
+		if p.Selector != nil {
+			selectors = append(selectors, selectorOf(ref, *p.Selector))
+		}
+	}
 	for _, e := range reservedPeers {
 		labels := c.labelsOf(e)
-		matches := func(p policy.Peer) bool {
-			return p.Selector != nil && p.Selector.Matches(labels) && !p.Selector.AsksFor(e)
-		}
-		if slices.ContainsFunc(r.Peers, matches) {
+		matches := func(s policy.Selector) bool { return s.Matches(labels) && !s.AsksFor(e) }
+		if slices.ContainsFunc(selectors, matches) {
 			r.Peers, isChanged = append(slices.Clip(r.Peers), policy.Peer{Entity: e}), true
 		}
 	}
 	return isChanged
+}
+
+// selectorOf returns Cilium's selector for a peer. In a NetworkPolicy, only an empty namespaceSelector demands a namespace there.
+func selectorOf(ref policy.Ref, s policy.Selector) policy.Selector {
+	if ref.Kind != policy.KindNetworkPolicy || !strings.Contains(s.String(), policy.KeyNamespaceLabelPrefix) {
+		return s
+	}
+	return mustSelect(slices.DeleteFunc(s.PB().Requirements, func(r *eventpb.Requirement) bool {
+		return r.Key == policy.SourceK8s+":"+policy.KeyNamespace && r.Operator == eventpb.Requirement_EXISTS
+	}))
 }
 
 // matchBeyondGroups adds all that is in no group, if a selector of groups needs no label.

@@ -67,6 +67,12 @@ func (c *Cluster) ObjectIfForwarded(q verdict.Question) (o *Objection, _ error) 
 	if err != nil {
 		return nil, err
 	}
+	if own.Allowed() {
+		isLost, err := c.losesAnyTunnel(q)
+		if isLost {
+			return &Objection{Difference: OpenOnNodes}, err
+		}
+	}
 	q.From = c.ForwardedClient()
 	forwarded, err := verdict.Ask(c.View, tables, q)
 	if err == nil && forwarded.Allowed() != own.Allowed() {
