@@ -10,7 +10,6 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
-	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/tools/clientcmd"
 
@@ -115,26 +114,35 @@ func (v inventory) settings(ctx context.Context) {
 	v.to.Manifests = append(v.to.Manifests, v.files(configs)...)
 }
 
-// peers adds the pods and backends that the other objects do not stand for: one pod of each other controller, and the
-// EndpointSlices of Services without a selector.
+// peers adds one of each kind of pod, since pods have labels that their templates lack. It also adds the EndpointSlices of
+// Services without a selector.
 func (v inventory) peers(ctx context.Context) {
-	pods, _ := v.list(ctx, "", "Pod", "", metav1.ListOptions{
-		LabelSelector: "!controller-revision-hash", FieldSelector: "status.phase!=Succeeded,status.phase!=Failed",
-	})
-	seen := map[types.UID]bool{}
-	v.to.Manifests = append(v.to.Manifests, v.files(slices.DeleteFunc(pods, func(pod unstructured.Unstructured) bool {
-		owner := metav1.GetControllerOfNoCopy(&pod)
-		if owner == nil {
-			return false
-		}
-		isCovered := seen[owner.UID] || pod.GetLabels()["pod-template-hash"] != ""
-		seen[owner.UID] = true
-		return isCovered
-	}))...)
+	pods, _ := v.list(ctx, "", "Pod", "", metav1.ListOptions{FieldSelector: "status.phase!=Succeeded,status.phase!=Failed"})
+	v.to.Manifests = append(v.to.Manifests, v.files(distinctPods(pods))...)
 	lists, _ := v.list(ctx, "discovery.k8s.io", "EndpointSlice", "", metav1.ListOptions{
 		LabelSelector: "endpointslice.kubernetes.io/managed-by!=endpointslice-controller.k8s.io",
 	})
 	v.to.Manifests = append(v.to.Manifests, v.files(lists)...)
+}
+
+// distinctPods returns the first of the pods that policies cannot tell apart. They lose their owners, and so stand for themselves.
+func distinctPods(pods []unstructured.Unstructured) (distinct []unstructured.Unstructured) {
+	seen := map[string]bool{}
+	for _, pod := range pods {
+		spec, _ := pod.Object["spec"].(map[string]any)
+		containers, _ := spec["containers"].([]any)
+		key := fmt.Sprint(pod.GetNamespace(), pod.GetLabels(), spec["serviceAccountName"], spec["hostNetwork"])
+		for _, item := range containers {
+			container, _ := item.(map[string]any)
+			key += fmt.Sprint(container["ports"])
+		}
+		if !seen[key] {
+			seen[key] = true
+			pod.SetOwnerReferences(nil)
+			distinct = append(distinct, pod)
+		}
+	}
+	return distinct
 }
 
 func (v inventory) kinds(ctx context.Context, group string, kinds []string) {

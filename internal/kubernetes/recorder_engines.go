@@ -66,8 +66,8 @@ func engines() []engine {
 	return []engine{
 		{
 			name: recorded.Cilium, daemons: "cilium anetd", image: "cilium/cilium:", enforces: recorded.Yes,
-			reads:   inAllVersions(policy.KindCiliumNetworkPolicy, policy.KindCiliumClusterwideNetworkPolicy, policy.KindClusterNetworkPolicy),
-			source:  "cilium/cilium `pkg/policy`; its settings change this, see below",
+			reads:  inAllVersions(policy.KindCiliumNetworkPolicy, policy.KindCiliumClusterwideNetworkPolicy, policy.KindClusterNetworkPolicy),
+			source: "cilium/cilium `pkg/policy`; its settings change this, see below",
 		},
 		{
 			name: calico, daemons: "calico-node canal rke2-canal", image: "calico/node", enforces: recorded.Yes,

@@ -1,6 +1,7 @@
 package migrate
 
 import (
+	"bytes"
 	"cmp"
 	"fmt"
 	"slices"
@@ -21,12 +22,19 @@ type packets struct {
 	objects *policies.Objects
 	// policies are as varve enforces them.
 	policies []*policy.Policy
+	replaced []replacedPolicy
 	places   map[policy.Ref]Line
 	services map[fsm.ServiceRef]Line
 	// hidesClients says that Cilium serves node ports itself, and hides the client's address from a backend on another node.
 	hidesClients bool
 	unread       []string // objects that are left out
 	lines        []Line
+}
+
+// replacedPolicy is one whose name a later, other one has too.
+type replacedPolicy struct {
+	place  Line
+	policy *policy.Policy
 }
 
 func newPackets(t *translation) *packets {
@@ -80,7 +88,11 @@ func (p *packets) addObject(place Line, o input.Object) {
 // addPolicy notes a policy, with its manifest in JSON. Of two with one name, the later one counts.
 func (p *packets) addPolicy(place Line, parsed *policy.Policy, manifest []byte) {
 	if _, isKnown := p.places[parsed.Ref]; isKnown {
-		p.policies = slices.DeleteFunc(p.policies, func(other *policy.Policy) bool { return other.Ref == parsed.Ref })
+		i := slices.IndexFunc(p.policies, func(other *policy.Policy) bool { return other.Ref == parsed.Ref })
+		if !bytes.Equal(manifest, p.cluster.Written[parsed.Ref]) {
+			p.replaced = append(p.replaced, replacedPolicy{p.places[parsed.Ref], p.policies[i]})
+		}
+		p.policies = slices.Delete(p.policies, i, i+1)
 	}
 	p.policies = append(p.policies, parsed)
 	p.places[parsed.Ref], p.cluster.Written[parsed.Ref] = place, manifest
@@ -123,7 +135,21 @@ func (p *packets) compareAll() (err error) {
 		}
 		without = with
 	}
+	p.doubtReplaced()
 	return cmp.Or(p.compareNodePorts(), p.compareNodes())
+}
+
+// doubtReplaced adds a line for each replaced policy that Cilium reads otherwise.
+func (p *packets) doubtReplaced() {
+	cluster := p.cluster
+	cluster.Written = nil // it has the later ones
+	for _, x := range p.replaced {
+		for _, d := range cilium.Differences() {
+			if _, changed := d.Read(&cluster, []*policy.Policy{x.policy}); changed != nil {
+				p.doubt(x.place, d, "a later policy has the same name, so check each cluster by itself")
+			}
+		}
+	}
 }
 
 // report adds the line for a policy that Cilium reads otherwise, unless that is known to change no connection.
@@ -135,7 +161,12 @@ func (p *packets) report(d cilium.Difference, x *policy.Policy, effects []polici
 		}
 	}
 	place := p.places[x.Ref]
+	needsCluster := d.NeedsCluster != "" && place.Source != Cluster
 	switch {
+	case needsCluster && changes != nil:
+		p.doubt(place, d, d.NeedsCluster+", so give --live; by the files, "+describeChanges(changes))
+	case needsCluster:
+		p.doubt(place, d, d.NeedsCluster+", so give --live")
 	case changes != nil:
 		p.add(place, d, changes)
 	case len(p.unread) > 0:
@@ -150,15 +181,20 @@ const namedChanges = 5
 
 // add adds the line for a difference that changes connections.
 func (p *packets) add(place Line, d cilium.Difference, changes []string) {
-	effect := "the move changes these connections: " + strings.Join(changes[:min(len(changes), namedChanges)], "; ")
-	if more := len(changes) - namedChanges; more > 0 {
-		effect += fmt.Sprintf("; and %d more", more)
-	}
+	effect := describeChanges(changes)
 	if d.IsIn(p.cluster.CNIProfile) == recorded.Unknown {
 		p.doubt(place, d, "its version is not known, so set image.tag in the values; with such a version, "+effect)
 		return
 	}
 	p.lines = append(p.lines, place.with(Lacks, describe(d)+effect))
+}
+
+func describeChanges(changes []string) string {
+	text := "the move changes these connections: " + strings.Join(changes[:min(len(changes), namedChanges)], "; ")
+	if more := len(changes) - namedChanges; more > 0 {
+		text += fmt.Sprintf("; and %d more", more)
+	}
+	return text
 }
 
 func (p *packets) doubt(place Line, d cilium.Difference, why string) {

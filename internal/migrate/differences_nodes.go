@@ -2,11 +2,13 @@ package migrate
 
 import (
 	"fmt"
+	"net/netip"
 	"slices"
 
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/kit/cilium"
+	"github.com/varve-net/varve/internal/x/iprange"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/policy"
 	"github.com/varve-net/varve/verdict"
@@ -24,14 +26,17 @@ func (p *packets) compareNodePorts() error {
 			continue
 		}
 		var changes []string
+		hasIPv6 := false
 		for l, b := range view.BackendsOf(x.Ref) {
 			e, isPod := view.EndpointAt(b.Addr)
 			if !isPod {
 				continue
 			}
+			ranges := ingressRanges(view, e)
+			hasIPv6 = hasIPv6 || slices.ContainsFunc(ranges, func(r netip.Prefix) bool { return r.Addr().Is6() && r.Bits() > 0 })
 			for _, port := range l.PortsOf(b) {
 				q := verdict.Question{From: p.cluster.ForwardedClient(), To: verdict.Party{Endpoint: e}, Protocol: port.Protocol, Port: port.Port}
-				found, err := changesForOutside(view, tables, q)
+				found, err := changesFor(view, tables, q, clientsIn(ranges))
 				if err != nil {
 					return err
 				}
@@ -40,18 +45,20 @@ func (p *packets) compareNodePorts() error {
 		}
 		if changes != nil {
 			p.add(p.services[x.Ref], cilium.NodePort, changes)
+		} else if hasIPv6 { // the pods of manifests have only IPv4 addresses
+			p.doubt(p.services[x.Ref], cilium.NodePort, "the IPv6 ranges in its backends' policies are not compared")
 		}
 	}
 	return nil
 }
 
-// changesForOutside compares the client of a question with the world, and with each range that the backend's policies name.
-func changesForOutside(view fsm.View, tables verdict.TablesOf, q verdict.Question) (changes []string, _ error) {
+// changesFor compares the client of a question with other ones.
+func changesFor(view fsm.View, tables verdict.TablesOf, q verdict.Question, clients []verdict.Party) (changes []string, _ error) {
 	forwarded, err := verdict.Ask(view, tables, q)
 	if err != nil {
 		return nil, err
 	}
-	for _, client := range outsideClients(view, q.To.Endpoint) {
+	for _, client := range clients {
 		q.From = client
 		a, err := verdict.Ask(view, tables, q)
 		if err != nil {
@@ -64,26 +71,42 @@ func changesForOutside(view fsm.View, tables verdict.TablesOf, q verdict.Questio
 	return changes, nil
 }
 
-func outsideClients(view fsm.View, e *fsm.Endpoint) []verdict.Party {
-	clients := []verdict.Party{{Identity: abi.IdentityWorld}}
+// ingressRanges returns the CIDRs and exceptions in the ingress rules of a pod.
+func ingressRanges(view fsm.View, e *fsm.Endpoint) (ranges []netip.Prefix) {
 	identity, _ := view.Identity(e.Identity) // each endpoint has one
 	for x := range view.Policies() {
 		for _, spec := range x.Specs {
-			if spec.Selects(identity.Labels) {
-				clients = append(clients, ingressRanges(spec)...)
+			if !spec.Selects(identity.Labels) {
+				continue
+			}
+			for _, rule := range spec.Rules {
+				for _, peer := range rule.Peers {
+					if rule.Section.Direction() == policy.Ingress && peer.CIDR.IsValid() {
+						ranges = append(append(ranges, peer.CIDR), peer.Except...)
+					}
+				}
 			}
 		}
 	}
-	return clients
+	return ranges
 }
 
-// ingressRanges returns an address of each IPv4 range in the ingress rules, since the pods of manifests have no other address.
-func ingressRanges(spec policy.Spec) (clients []verdict.Party) {
-	for _, rule := range spec.Rules {
-		for _, peer := range rule.Peers {
-			if rule.Section.Direction() == policy.Ingress && peer.CIDR.Addr().Is4() && peer.CIDR.Bits() > 0 {
-				clients = append(clients, verdict.Party{Addr: peer.CIDR.Addr()})
-			}
+// clientsIn returns the world, and the first address of each part into which some ranges divide IPv4.
+func clientsIn(ranges []netip.Prefix) []verdict.Party {
+	var starts []netip.Addr
+	for _, r := range ranges {
+		if r.Addr().Is4() {
+			starts = append(starts, r.Addr(), iprange.Last(r).Next())
+		}
+	}
+	slices.SortFunc(starts, netip.Addr.Compare)
+	clients := []verdict.Party{{Identity: abi.IdentityWorld}}
+	for _, addr := range slices.Compact(starts) {
+		if addr.IsUnspecified() {
+			addr = addr.Next()
+		}
+		if addr.IsGlobalUnicast() {
+			clients = append(clients, verdict.Party{Addr: addr})
 		}
 	}
 	return clients
@@ -103,21 +126,21 @@ func (p *packets) compareNodes() error {
 	if p.cluster.NoHostFirewall {
 		return nil
 	}
-	nodes := slices.Collect(p.cluster.View.Nodes())
+	nodes := p.cluster.TypicalNodes()
 	for _, x := range p.policies {
-		if !cilium.SelectsNodes(x) {
-			continue
-		}
-		i := slices.IndexFunc(nodes, func(n *fsm.Node) bool { return cilium.SelectsNode(x, n) })
-		if i < 0 && !p.objects.HasNodes() {
+		selected := slices.DeleteFunc(slices.Clone(nodes), func(n *fsm.Node) bool { return !cilium.SelectsNode(x, n) })
+		if cilium.SelectsNodes(x) && len(selected) == 0 && !p.objects.HasNodes() {
 			p.doubt(p.places[x.Ref], cilium.OpenOnNodes, "give the Nodes, or --live, to see whether that matters")
 		}
-		if i < 0 || len(nodes) == 1 {
-			continue
-		}
-		changes, err := p.exemptPackets(nodes[i], nodes[(i+1)%len(nodes)])
-		if err != nil {
-			return err
+		var changes []string
+		for _, n := range selected {
+			exempt, err := p.cluster.Exempt(n, nodes)
+			if err != nil {
+				return err
+			}
+			for _, a := range exempt {
+				changes = append(changes, exemptionOf(a))
+			}
 		}
 		if changes != nil {
 			p.add(p.places[x.Ref], cilium.OpenOnNodes, changes)
@@ -126,29 +149,9 @@ func (p *packets) compareNodes() error {
 	return nil
 }
 
-// exemptPackets returns the packets between a node and another one that pass only since the first one has no say.
-func (p *packets) exemptPackets(own, other *fsm.Node) (changes []string, _ error) {
-	questions := []verdict.Question{cilium.PingOf(other, own), cilium.PingOf(own, other)}
-	if !p.cluster.RoutesNatively {
-		questions = append(questions, p.cluster.TunnelOf(other, own), p.cluster.TunnelOf(own, other))
+func exemptionOf(a *verdict.Answer) string {
+	if a.Protocol == policy.ProtoUDP {
+		return changeOf(a) + ", which carries all connections between their pods"
 	}
-	for _, q := range questions {
-		a, err := verdict.Ask(p.cluster.View, verdict.Projected(p.cluster.View), q)
-		if err != nil {
-			return nil, err
-		}
-		side := a.Ingress
-		if q.From.Node == own {
-			side = a.Egress
-		}
-		if side.Reason != verdict.AlwaysOpen {
-			continue
-		}
-		change := changeOf(a)
-		if q.Protocol == policy.ProtoUDP {
-			change += ", which carries all connections between their pods"
-		}
-		changes = append(changes, change)
-	}
-	return changes, nil
+	return changeOf(a)
 }

@@ -37,9 +37,14 @@ const blockOfDB = `{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metad
 
 func checkMove(t *testing.T, values string, manifests ...string) *Report {
 	t.Helper()
+	return checkMoveOf(t, "manifests", values, manifests...)
+}
+
+func checkMoveOf(t *testing.T, source, values string, manifests ...string) *Report {
+	t.Helper()
 	in := Installation{Values: []input.File{{Name: "values", Text: []byte(values)}}, Preview: kubernetes.Preview}
 	for _, text := range manifests {
-		in.Manifests = append(in.Manifests, input.File{Name: "manifests", Text: []byte(text)})
+		in.Manifests = append(in.Manifests, input.File{Name: source, Text: []byte(text)})
 	}
 	r, err := Check(in, helm.Files)
 	if err != nil {
@@ -108,7 +113,7 @@ func TestEachDifferenceNamesItsConnections(t *testing.T) {
 			if !isTested || !strings.Contains(string(manual), "| `"+d.Name+"` |") {
 				t.Fatal("it needs a case here, and a row in the manual")
 			}
-			r := checkMove(t, "image: {tag: v1.19.4}\n"+c.values, shop, c.policy)
+			r := checkMoveOf(t, Cluster, "image: {tag: v1.19.4}\n"+c.values, shop, c.policy)
 			wantLine(t, r, Lacks, "("+d.Name+" in ")
 			wantLine(t, r, Lacks, c.want)
 		})
@@ -141,5 +146,32 @@ func TestTwoDifferencesThatActOnlyTogetherAreFound(t *testing.T) {
 	t.Parallel()
 	egress := strings.Replace(cnpFor("web", `egress: [{toServices: [{k8sService: {serviceName: gone, namespace: shop}}],
 		toPorts: [{ports: [{port: "5432", protocol: TCP}]}]}]`), "name: p", "name: q", 1)
-	wantLine(t, checkMove(t, "image: {tag: v1.19.4}", shop, blockOfDB, egress), Lacks, "shop/web -> shop/db on 5432/TCP")
+	wantLine(t, checkMoveOf(t, Cluster, "image: {tag: v1.19.4}", shop, blockOfDB, egress), Lacks, "shop/web -> shop/db on 5432/TCP")
+}
+
+func TestNoDifferenceHidesBehindAFirstExample(t *testing.T) {
+	t.Parallel()
+	const values = "{hostFirewall: {enabled: true}, nodeSelectorLabels: true, kubeProxyReplacement: true, image: {tag: v1.19.4}}"
+	node := func(name, role string) string {
+		return "{apiVersion: v1, kind: Node, metadata: {name: " + name + ", labels: {role: " + role + "}}}"
+	}
+	const ofControl = `{apiVersion: cilium.io/v2, kind: CiliumClusterwideNetworkPolicy, metadata: {name: p},
+		spec: {nodeSelector: {matchLabels: {role: control}}, ingress: [{fromNodes: [{matchLabels: {role: control}}]}]}}`
+	wantLine(t, checkMove(t, values, node("a", "control"), node("b", "control"), node("c", "worker"), ofControl), Lacks, "open-on-nodes")
+	for _, ranges := range []string{"{cidr: 9.0.0.0/8, except: [9.0.0.0/24]}", "{cidr: 0.0.0.0/0, except: [9.9.9.0/24]}"} {
+		wantLine(t, checkMove(t, values, shop, cnpFor("web", "ingress: [{fromCIDRSet: ["+ranges+"]}]")), Lacks, "node-port")
+	}
+	wantLine(t, checkMove(t, values, shop, cnpFor("web", "ingress: [{fromCIDR: ['2001:db8::/32']}]")), Unknown, "IPv6")
+}
+
+func TestWhatFilesCannotShowIsNotChecked(t *testing.T) {
+	t.Parallel()
+	const faulty = "image: {tag: v1.19.4}"
+	byPodName := cnpFor("web", "ingress: [{fromEndpoints: [{matchLabels: {statefulset.kubernetes.io/pod-name: db-0}}]}]")
+	wantLine(t, checkMove(t, faulty, shop, byPodName), Unknown, "ignored-labels")
+	toAPI := cnpFor("web", `egress: [{toServices: [{k8sService: {serviceName: kubernetes, namespace: default}}],
+		toPorts: [{ports: [{port: "6443"}]}]}]`)
+	wantLine(t, checkMove(t, faulty, shop, toAPI), Unknown, "missing-service")
+	harmless := strings.Replace(blockOfDB, "{ipBlock: {cidr: 192.0.2.0/24}}", "{podSelector: {}}", 1)
+	wantLine(t, checkMove(t, faulty, shop, blockOfDB, harmless), Unknown, "a later policy has the same name")
 }

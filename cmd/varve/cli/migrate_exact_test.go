@@ -183,11 +183,9 @@ func TestMigratePassesOnlyObjectsThatWork(t *testing.T) {
 			service(`annotations: {lbipam.cilium.io/ips: "${IP}"}`, "type: LoadBalancer"),
 			manifestOf("cilium.io/v2alpha1", "CiliumL2AnnouncementPolicy", "name: a", `interfaces: ["${LAN}"]`),
 			manifestOf("networking.k8s.io/v1", "Ingress", "name: a", `ingressClassName: "${CLASS}"`),
-			egress("toEntities: [ingress]"), egress(`toEndpoints: [{matchLabels: {"reserved:ingress": ""}}]`),
-		},
-		"lacks": { // Cilium ignores this label
-			selects("kubernetes.io/team: a") +
+			selects("kubernetes.io/team: a") + // Cilium ignores this label
 				manifestOf("apps/v1", "Deployment", "name: a, namespace: shop", "template: {metadata: {labels: {kubernetes.io/team: a}}}"),
+			egress("toEntities: [ingress]"), egress(`toEndpoints: [{matchLabels: {"reserved:ingress": ""}}]`),
 		},
 		"lacks unknown": {
 			manifestOf("cilium.io/v2", "CiliumClusterwideNetworkPolicy", "name: a",

@@ -23,6 +23,8 @@ type Difference struct {
 	Name string
 	// Effect says what Cilium does, as the rest of a sentence that begins with "it".
 	Effect string
+	// NeedsCluster says why files may not show whether it matters; "" if they do.
+	NeedsCluster string
 
 	// isRecorded says that a recorder allows for it already, by its labels of pods or by [recorded.CNIProfile.MayIgnore].
 	isRecorded bool
@@ -46,7 +48,10 @@ func Differences() []Difference {
 		{Name: "range-from-0", Effect: "allows all ports for port 0 with an endPort", read: rangeFromZero},
 		{Name: "range-from-name", Effect: "has another range for a named port with an endPort", read: rangeFromName},
 		{Name: "refused", Effect: "refuses the whole policy, since a setting that it needs is off", read: refused, isRecorded: true},
-		{Name: "ignored-labels", Effect: "ignores a label that the policy selects by", read: withoutIgnoredLabels, isRecorded: true},
+		{
+			Name: "ignored-labels", Effect: "ignores a label that the policy selects by",
+			NeedsCluster: "controllers add such labels to pods", read: withoutIgnoredLabels, isRecorded: true,
+		},
 		{Name: "negative-selector", Effect: "also matches nodes or the world with a selector of endpoints", read: eachRule(matchReserved)},
 		{Name: "negative-group-selector", Effect: "matches every peer with this cidrGroupSelector", read: eachRule(matchBeyondGroups)},
 		{Name: "whole-range-group", Effect: "matches nothing with a /0 in a CIDR group, in dual stack", read: withoutWholeRanges},
@@ -57,10 +62,10 @@ func Differences() []Difference {
 		},
 		{
 			Name: "missing-service", Effect: "opens the ports to every peer if toServices finds no backend (before 1.18.18, 1.19.11 and 1.20.6)",
-			isIn: opensMissingServices, read: eachRule(openForMissingService),
+			NeedsCluster: "the cluster may have a Service that the files lack", isIn: opensMissingServices, read: eachRule(openForMissingService),
 		},
 		{
-			Name: "ingress-ip-block", Effect: "also admits the pods of the namespace with an ipBlock (1.19.0 to 1.19.4)",
+			Name: "ingress-ip-block", Effect: "also admits the pods of the namespace with an ipBlock (in some versions before 1.19.5)",
 			isIn: widensBlocks, read: eachRule(admitNamespace),
 		},
 	}

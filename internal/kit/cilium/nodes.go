@@ -22,16 +22,16 @@ func (c *Cluster) ForwardedClient() verdict.Party {
 	return verdict.Party{Identity: abi.IdentityWorld}
 }
 
-// PingOf returns the question about a ping from one node to another.
-func PingOf(from, to *fsm.Node) verdict.Question {
+// pingOf returns the question about a ping from one node to another.
+func pingOf(from, to *fsm.Node) verdict.Question {
 	const echoRequest = 8
 	return verdict.Question{From: verdict.Party{Node: from}, To: verdict.Party{Node: to}, Protocol: policy.ProtoICMP, Port: echoRequest}
 }
 
-// TunnelOf returns the question about Cilium's tunnel from one node to another. It is of no use with RoutesNatively.
-func (c *Cluster) TunnelOf(from, to *fsm.Node) verdict.Question {
+// tunnelOf returns the question about Cilium's tunnel from one node to another. It is of no use with RoutesNatively.
+func (c *Cluster) tunnelOf(from, to *fsm.Node) verdict.Question {
 	const vxlanPort = 8472
-	q := PingOf(from, to)
+	q := pingOf(from, to)
 	q.Protocol, q.Port = policy.ProtoUDP, cmp.Or(c.TunnelPort, vxlanPort)
 	q.TunnelPort = q.Port
 	return q
@@ -50,7 +50,7 @@ func (c *Cluster) losesTunnel(q verdict.Question) (bool, error) {
 	if c.RoutesNatively || !hasPod || !crossesNodes {
 		return false, nil
 	}
-	for _, tunnel := range []verdict.Question{c.TunnelOf(from, to), c.TunnelOf(to, from)} {
+	for _, tunnel := range []verdict.Question{c.tunnelOf(from, to), c.tunnelOf(to, from)} {
 		a, err := verdict.Ask(c.View, verdict.Projected(c.View), tunnel)
 		if err != nil || isExempt(a) {
 			return true, err
@@ -59,23 +59,9 @@ func (c *Cluster) losesTunnel(q verdict.Question) (bool, error) {
 	return false, nil
 }
 
-// losesAnyTunnel is losesTunnel for a client that may arrive at each node. Nodes that the same policies select count once.
+// losesAnyTunnel is losesTunnel for a client that may arrive at each node.
 func (c *Cluster) losesAnyTunnel(q verdict.Question) (bool, error) {
-	seen := map[string]bool{}
-	ofNodes := slices.DeleteFunc(c.policiesFor(verdict.Question{}), func(p *policy.Policy) bool { return !SelectsNodes(p) })
-	if len(ofNodes) == 0 {
-		return false, nil
-	}
-	for n := range c.View.Nodes() {
-		var key []byte
-		for _, p := range ofNodes {
-			key = strconv.AppendBool(key, SelectsNode(p, n))
-		}
-		isEntry := !n.Left && len(n.Addresses) > 0 && n != c.nodeOf(q.To)
-		if !isEntry || seen[string(key)] {
-			continue
-		}
-		seen[string(key)] = true
+	for _, n := range c.TypicalNodes() {
 		q.From = verdict.Party{Node: n}
 		isLost, err := c.losesTunnel(q)
 		if isLost {
@@ -83,6 +69,76 @@ func (c *Cluster) losesAnyTunnel(q verdict.Question) (bool, error) {
 		}
 	}
 	return false, nil
+}
+
+// TypicalNodes returns two of each kind of node that the policies for nodes tell apart by labels; none without such policies.
+func (c *Cluster) TypicalNodes() (typical []*fsm.Node) {
+	const perKind = 2 // so that each has another one
+	selectors := c.nodeSelectors()
+	seen := map[string]int{}
+	for n := range c.View.Nodes() {
+		if selectors == nil || n.Left || len(n.Addresses) == 0 {
+			continue
+		}
+		own, remote := policy.NodeLabels(abi.IdentityHost, n.AllLabels()), policy.NodeLabels(abi.IdentityRemoteNode, n.AllLabels())
+		kind := strconv.AppendBool(nil, n.KubeAPIServer)
+		for _, s := range selectors {
+			kind = strconv.AppendBool(kind, s.Matches(own) || s.Matches(remote))
+		}
+		seen[string(kind)]++
+		if seen[string(kind)] <= perKind {
+			typical = append(typical, n)
+		}
+	}
+	return typical
+}
+
+// nodeSelectors returns the selectors of nodes in the policies for nodes.
+func (c *Cluster) nodeSelectors() (all []policy.Selector) {
+	for p := range c.View.Policies() {
+		for _, spec := range p.Specs {
+			if !spec.Nodes {
+				continue
+			}
+			all = append(all, spec.Subject)
+			for _, rule := range spec.Rules {
+				for _, peer := range rule.Peers {
+					if peer.Nodes != nil {
+						all = append(all, *peer.Nodes)
+					}
+				}
+			}
+		}
+	}
+	return all
+}
+
+// Exempt returns the pings and the tunnel's packets between a node and other ones that pass only since that node has no say.
+func (c *Cluster) Exempt(own *fsm.Node, others []*fsm.Node) (exempt []*verdict.Answer, _ error) {
+	var questions []verdict.Question
+	for _, other := range others {
+		if other == own {
+			continue
+		}
+		questions = append(questions, pingOf(other, own), pingOf(own, other))
+		if !c.RoutesNatively {
+			questions = append(questions, c.tunnelOf(other, own), c.tunnelOf(own, other))
+		}
+	}
+	for _, q := range questions {
+		a, err := verdict.Ask(c.View, verdict.Projected(c.View), q)
+		if err != nil {
+			return nil, err
+		}
+		side := a.Ingress
+		if q.From.Node == own {
+			side = a.Egress
+		}
+		if side.Reason == verdict.AlwaysOpen {
+			exempt = append(exempt, a)
+		}
+	}
+	return exempt, nil
 }
 
 // nodeOf returns the node that a party is or runs on; nil for one outside the cluster.

@@ -95,6 +95,14 @@ func (c *Cluster) Objections() (all []Objection) {
 			all = append(all, Objection{d, changed[0].Ref})
 		}
 	}
+	nodes := c.TypicalNodes()
+	mayDiffer := func(n *fsm.Node) bool {
+		exempt, err := c.Exempt(n, nodes)
+		return exempt != nil || err != nil
+	}
+	if slices.ContainsFunc(nodes, mayDiffer) {
+		all = append(all, Objection{Difference: OpenOnNodes})
+	}
 	return all
 }
 
