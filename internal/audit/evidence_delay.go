@@ -31,7 +31,8 @@ func (s *SeenEvidence) isOutdated(packetNS int64) bool {
 // stillPasses reports whether the answered connections of a row are the last thing that another CNI has done.
 func (s *SeenEvidence) stillPasses(passed row) bool {
 	droppedLater := func(r row) bool {
-		return r.Own == passed.Own && r.Server == passed.Server && r.Reason.ByPolicy() && r.Dropped.LastNS > passed.Answered.LastNS
+		hasSameEnds := r.Own == passed.Own && r.Server == passed.Server
+		return hasSameEnds && r.Reason.ByPolicy() && r.Dropped.LastNS > passed.Answered.LastNS
 	}
 	return !s.isOutdated(passed.Answered.LastNS) && !slices.ContainsFunc(s.rows, droppedLater)
 }

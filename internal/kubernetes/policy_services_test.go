@@ -11,7 +11,8 @@ import (
 func TestAStoredPolicyKeepsItsOwnServicesUntilItChanges(t *testing.T) {
 	t.Parallel()
 	read := func(rest string) *eventpb.PolicySet {
-		parsed, err := policyOf(ciliumPolicy(t, "web", "endpointSelector: {}, egress: [{toServices: [{k8sService: {serviceName: db}}]}]"+rest), "")
+		const spec = "endpointSelector: {}, egress: [{toServices: [{k8sService: {serviceName: db}}]}]"
+		parsed, err := policyOf(ciliumPolicy(t, "web", spec+rest), "")
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -84,7 +84,9 @@ func TestEachDifferenceNamesItsConnections(t *testing.T) {
 		},
 		"range-from-name": {"", ranged("http"), "-> shop/web on 8081-9000/TCP"},
 		"range-from-0":    {"", ranged("0"), "9001-65535/TCP"},
-		"icmp-type-0":     {"", cnpFor("db", "ingress: [{fromEndpoints: [{}], icmps: [{fields: [{type: 0}]}]}]"), "closed: shop/db, shop/web -> "},
+		"icmp-type-0": {
+			"", cnpFor("db", "ingress: [{fromEndpoints: [{}], icmps: [{fields: [{type: 0}]}]}]"), "closed: shop/db, shop/web -> ",
+		},
 		"negative-selector": {
 			"", cnpFor("db", "egress: [{toEntities: [all]}], egressDeny: [{toEndpoints: ["+notHost+"]}]"), "opened: shop/db -> ",
 		},

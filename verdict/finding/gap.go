@@ -112,7 +112,8 @@ var (
 		return sentence("CNIs differ here: %s selects by %s, a label that Cilium ignores.", g.Policy, g.Detail)
 	})
 	DifferInCilium = gap("differ-in-cilium", func(g Gap, _ Clock) string {
-		return sentence("Cilium may give the other verdict%s: it %s. See %s in docs/reference/cilium.md.", maybe(" by %s", g.Policy), g.Reason, g.Name)
+		return sentence("Cilium may give the other verdict%s: it %s. See %s in docs/reference/cilium.md.",
+			maybe(" by %s", g.Policy), g.Reason, g.Name)
 	})
 	DifferInDNSCache = gap("dns-cache", func(g Gap, _ Clock) string {
 		return sentence("The DNS query gets another verdict if the pod asks the node's cache at %s. Ask about that address.", g.Subject)

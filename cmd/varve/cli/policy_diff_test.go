@@ -113,7 +113,10 @@ func TestPolicyDiff(t *testing.T) {
 		{"more requests", http("{path: /a/b}"), http(`{path: "/a/.*"}`), exit.No, "Lets more pass inside"},
 		{"other requests", http("{path: /a}"), http("{path: /b}"), exit.No, "Changes what passes inside"},
 		{"a service", service("db"), service("web"), exit.No, "Closes:\nFROM|TO|PORTS\ndefault/web|default/db|all ports"},
-		{"an unknown service", webTo("{}"), webTo("{toServices: [{k8sService: {serviceName: s, namespace: default}}]}"), exit.No, "default/{backend-of=s}"},
+		{
+			"an unknown service", webTo("{}"), webTo("{toServices: [{k8sService: {serviceName: s, namespace: default}}]}"),
+			exit.No, "default/{backend-of=s}",
+		},
 		{"a group of ranges", group("192.0.2.0/24"), group("192.0.2.0/25"), exit.No, "192.0.2.0/24 (except 192.0.2.0/25)"},
 		{"what varve lacks stays", kafka("a"), kafka("a"), exit.Yes, "uses what varve lacks"},
 		{"what varve lacks changes", kafka("a"), kafka("b"), exit.No, "cannot judge in full:\nOBJECT\nCiliumNetworkPolicy db"},

@@ -74,7 +74,8 @@ func keptSource(view fsm.View, a *verdict.Answer) []finding.Gap {
 // otherReadings names the policies to which Cilium may give another meaning, whichever the connection is.
 func otherReadings(view fsm.View, d *recorded.CNIProfile) (all []string) {
 	for _, o := range cilium.Observed(view, d).Objections() {
-		all = append(all, "a policy that Cilium reads otherwise ("+o.Name+" in docs/reference/cilium.md); `varve audit why` checks one connection")
+		all = append(all, "a policy that Cilium reads otherwise ("+o.Name+" in docs/reference/cilium.md); "+
+			"`varve audit why` checks one connection")
 	}
 	return all
 }
