@@ -93,7 +93,7 @@ func TestEachCNIJudgesInItsWay(t *testing.T) {
 func TestCiliumsSettingsCount(t *testing.T) {
 	t.Parallel()
 	c := newShop(t)
-	c.apply(daemonSet("cilium"), definition("cilium.io", "v2", "CiliumNode", "ciliumnodes"),
+	c.apply(daemonSetOf("cilium", "image: 'cilium:v1.19.5'"), definition("cilium.io", "v2", "CiliumNode", "ciliumnodes"),
 		ciliumConfig("policy-cidr-match-mode: nodes"),
 		ingress("db", "{podSelector: {matchLabels: {statefulset.kubernetes.io/pod-name: web-0}}}, {ipBlock: {cidr: 0.0.0.0/0}}"))
 	c.apply(`{apiVersion: cilium.io/v2, kind: CiliumNode, metadata: {name: n2}, spec: {addresses: [{type: CiliumInternalIP, ip: 10.1.0.99}]}}`)
@@ -104,6 +104,9 @@ func TestCiliumsSettingsCount(t *testing.T) {
 	c.why("10.1.0.99", "shop/web", "allowed ", "!undecided")
 	c.why("10.1.0.98", "shop/web", "denied ", "!undecided")
 	c.why("shop/web", "203.0.113.1", "allowed ")
+
+	c.apply(daemonSetOf("cilium", "image: 'cilium:v1.19.4'"))
+	c.why("shop/web", "shop/db", "undecided", "ingress-ip-block")
 
 	c.kubectl("-n", "kube-system", "patch", "configmap", "cilium-config", "-p", `{"data": {"enable-policy": "always"}}`)
 	c.says("status -o wide", "enable-policy=always")
