@@ -76,6 +76,7 @@ settings:
   enable-gateway-api: gatewayAPI.enabled
   enable-host-firewall: hostFirewall.enabled
   enable-hubble: hubble.enabled
+  enable-icmp-rules: icmpRules
   enable-ingress-controller: ingressController.enabled
   enable-ip-masq-agent: ipMasqAgent.enabled
   enable-ipsec: encryption.enabled encryption.type=ipsec
@@ -257,6 +258,7 @@ rules:
 
 - {values: [hostFirewall.enabled], always: varve always enforces policies for nodes}
 - {values: [k8sClusterNetworkPolicy.enabled], always: varve always enforces ClusterNetworkPolicy}
+- {values: [icmpRules], always: policies can always have rules for ICMP}
 - {values: [nodeSelectorLabels], always: policies can always select nodes by their labels}
 - {values: [bandwidthManager.enabled], always: "the pods' annotations for bandwidth always apply"}
 - {values: [sctp.enabled], settings: [enable-sctp], always: varve always knows SCTP}

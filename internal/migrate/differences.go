@@ -63,6 +63,9 @@ func (t *translation) profile() *recorded.CNIProfile {
 	if text(t.cilium["l7Proxy"]) == "false" {
 		d.Disabled = append(d.Disabled, recorded.L7Proxy)
 	}
+	if text(t.cilium["icmpRules"]) == "false" {
+		d.Disabled = append(d.Disabled, recorded.ICMPRules)
+	}
 	return d
 }
 
@@ -70,6 +73,9 @@ func (t *translation) profile() *recorded.CNIProfile {
 func (p *packets) addObject(place Line, o input.Object) {
 	isCore := o.APIVersion == "v1" && slices.Contains([]string{"Namespace", "Node", "Service"}, o.Kind)
 	if !isCore && !o.IsWorkload() && o.Kind != "EndpointSlice" {
+		if at(at(at(at(o.Node, "spec"), "template"), "spec"), "containers") != nil { // such as a Rollout of Argo
+			p.unread = append(p.unread, nameOf(o))
+		}
 		return
 	}
 	for _, container := range contentAt(at(o.PodTemplate(), "spec"), "containers") {

@@ -177,3 +177,17 @@ func TestWhatFilesCannotShowIsNotChecked(t *testing.T) {
 	harmless := strings.Replace(blockOfDB, "{ipBlock: {cidr: 192.0.2.0/24}}", "{podSelector: {}}", 1)
 	wantLine(t, checkMove(t, faulty, shop, blockOfDB, harmless), Unknown, "a later policy has the same name")
 }
+
+func TestAWorkloadOfAnotherKindIsNotChecked(t *testing.T) {
+	t.Parallel()
+	const rollout = `{apiVersion: argoproj.io/v1alpha1, kind: Rollout, metadata: {name: api, namespace: shop},
+		spec: {template: {metadata: {labels: {app: api}}, spec: {containers: [{name: c}]}}}}`
+	ofAPI := strings.Replace(blockOfDB, "app: db", "app: api", 1)
+	wantLine(t, checkMove(t, "image: {tag: v1.19.4}", shop, rollout, ofAPI), Unknown, "Rollout shop/api")
+}
+
+func TestCiliumWithoutICMPRulesRefusesThePolicy(t *testing.T) {
+	t.Parallel()
+	pings := cnpFor("web", "ingress: [{icmps: [{fields: [{type: 8}]}]}]")
+	wantLine(t, checkMove(t, `{image: {tag: v1.19.4}, extraConfig: {enable-icmp-rules: "false"}}`, shop, pings), Lacks, "closed: ")
+}

@@ -145,6 +145,9 @@ func (x *Objects) Compare(before, after []*policy.Policy) (effects []Effect, _ e
 		}
 		from, to := list(change.From), strings.TrimSpace(list(change.To)+" "+change.Name)
 		e.Text = fmt.Sprintf("%s: %s -> %s on %s", change.Kind, from, to, change.Ports)
+		if change.If != "" {
+			e.Text += ", if " + change.If
+		}
 		effects = append(effects, e)
 	}
 	return effects, nil
