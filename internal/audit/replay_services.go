@@ -360,7 +360,11 @@ func (r *replayRun) compareBackends(f *flowCount, was, is *verdict.Answer) (flow
 	}
 	r.supposed.detour = &detour{from: netip.AddrPortFrom(was.To.Addr, was.Port), to: endOf(is.To), port: is.Port}
 	defer func() { r.supposed.detour = nil }()
-	_, found, err := r.evaluateRowNow(&variant)
+	q, found, err := r.evaluateRowNow(&variant)
+	if err == nil && q != nil {
+		q.To = is.To
+		r.doubtEnforcement(&variant, q, &found)
+	}
 	return found, err
 }
 

@@ -113,7 +113,7 @@ func TestNoAnswerIsCertainOfADenialWithoutAnEngine(t *testing.T) {
 	c := newHooked(t)
 	c.pod("shop/vault", "10.1.0.4", "", "")
 	c.podOn("n1", "shop/cache", "10.1.0.5", "", "")
-	c.apply(ingress("vault", fromAPI), ingress("cache", fromAPI))
+	c.apply(ingress("vault", fromAPI), ingress("cache", fromAPI), dbService("db", "5432", "80"), dbSlice)
 	c.flags = append(c.flags, "--assertions", c.File("assertions.yaml", shopAssertions))
 	c.recordFlows(0)
 	c.says("assertion check", "3 assertions kept")
@@ -129,6 +129,7 @@ func TestNoAnswerIsCertainOfADenialWithoutAnEngine(t *testing.T) {
 	c.wantTexts("assertion check cache", "1 assertion kept", "!whether")
 	c.wantTexts("status", "undecided: shop/vault")
 	c.wantTexts("audit replay -f "+c.File("closing.yaml", closing), unproven)
+	c.wantTexts("audit replay -f "+c.File("service.yaml", dbService("vault", "5432", "80")), unproven)
 	if said := c.run(closing, "apply", "--validate=false", "-f-"); strings.Contains(said, "would") || !strings.Contains(said, unproven) {
 		t.Errorf("the webhook is certain:\n%s", said)
 	}

@@ -110,6 +110,10 @@ func (c *hooked) grant(user string) {
 	c.kubectl("-n", "shop", "create", "rolebinding", user, "--role=write", "--user="+user)
 }
 
+const dbSlice = `{apiVersion: discovery.k8s.io/v1, kind: EndpointSlice, addressType: IPv4,
+ metadata: {name: db, namespace: shop, labels: {kubernetes.io/service-name: db}},
+ endpoints: [{addresses: [10.1.0.2]}], ports: [{name: p, port: 80}]}`
+
 func dbService(selector, port, target string) string {
 	return fmt.Sprintf(`{apiVersion: v1, kind: Service, metadata: {name: db, namespace: shop},
  spec: {selector: {app: %s}, ports: [{name: p, port: %s, targetPort: %s}]}}`, selector, port, target)
@@ -120,9 +124,7 @@ func TestAWriteGetsAWarning(t *testing.T) {
 	c := newHooked(t)
 	const apply, checked = "apply --validate=false -f-", "!has not checked"
 	const both = "{podSelector: {}}, {namespaceSelector: {matchLabels: {team: pay}}}"
-	c.apply(ingress("db", both), dbService("db", "5432", "80"), `{apiVersion: discovery.k8s.io/v1, kind: EndpointSlice, addressType: IPv4,
- metadata: {name: db, namespace: shop, labels: {kubernetes.io/service-name: db}},
- endpoints: [{addresses: [10.1.0.2]}], ports: [{name: p, port: 80}]}`,
+	c.apply(ingress("db", both), dbService("db", "5432", "80"), dbSlice,
 		strings.Replace(definition("cilium.io", "v2", "CiliumClusterwideNetworkPolicy", "ciliumclusterwidenetworkpolicies"),
 			"Namespaced", "Cluster", 1))
 	c.recordFlows(0)
