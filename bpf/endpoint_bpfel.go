@@ -79,7 +79,7 @@ type endpointConfig struct {
 	NewFlowEvents         uint8
 	Handover              uint8
 	Ipvs                  uint8
-	Pad                   uint8
+	Passive               uint8
 	TcpEstablishedSeconds uint32
 	TcpSynSeconds         uint32
 	TcpClosingSeconds     uint32

@@ -43,7 +43,7 @@ type probeConfig struct {
 	NewFlowEvents         uint8
 	Handover              uint8
 	Ipvs                  uint8
-	Pad                   uint8
+	Passive               uint8
 	TcpEstablishedSeconds uint32
 	TcpSynSeconds         uint32
 	TcpClosingSeconds     uint32

@@ -56,7 +56,7 @@ type sockopsConfig struct {
 	NewFlowEvents         uint8
 	Handover              uint8
 	Ipvs                  uint8
-	Pad                   uint8
+	Passive               uint8
 	TcpEstablishedSeconds uint32
 	TcpSynSeconds         uint32
 	TcpClosingSeconds     uint32

@@ -52,6 +52,7 @@ type Config struct {
 	NewFlowEvents          bool // send an event for each allowed flow
 	AnswerDenials          bool // containers get an ICMP error if policy denies their packets
 	// Passive leaves adopted interfaces without programs, because their network enforces policies with its own.
+	// Packets from the tunnel would bypass that network, so they reach no container.
 	Passive bool
 	// BBR makes BBR the congestion control of TCP on the node and in new containers. With BBRHostOnly, new containers
 	// get CUBIC.
@@ -123,6 +124,7 @@ func Load(c Config) (*Dataplane, error) {
 	d := &Dataplane{config: c, settings: abi.DefaultConfig(c.GatewayMAC)}
 	d.settings.EnableIPv4, d.settings.EnableIPv6 = c.EnableIPv4, c.EnableIPv6
 	d.settings.NewFlowEvents = c.NewFlowEvents
+	d.settings.Passive = c.Passive
 	c.Lifetimes.Apply(&d.settings)
 	if err := d.load(); err != nil {
 		return nil, errors.Join(fmt.Errorf("dataplane: %w", err), d.Close())

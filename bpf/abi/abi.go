@@ -414,7 +414,7 @@ type Config struct {
 	NewFlowEvents         bool // send an EventNewFlow for each allowed flow
 	Handover              bool // has no effect
 	IPVS                  bool // the host has the addresses of services, for kube-proxy
-	_                     uint8
+	Passive               bool // containers have no programs, so the tunnel must not reach them
 	TCPEstablishedSeconds uint32 // for TCP and SCTP
 	TCPSynSeconds         uint32 // until the first reply
 	TCPClosingSeconds     uint32 // after a RST, or a FIN from both sides

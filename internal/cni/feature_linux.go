@@ -15,7 +15,7 @@ func (Feature) Agent() node.Hooks {
 	a := new(agent)
 	return node.Hooks{
 		Settings: a.addSettings,
-		Steps:    node.Steps{Fill: a.fill, Host: a.hostParts},
+		Steps:    node.Steps{Fill: a.fill, Host: a.hostParts, Serve: addPassiveCheck},
 	}
 }
 

@@ -152,3 +152,36 @@ func TestLettingGoLosesNoPacket(t *testing.T) {
 		"--state-dir", n1.State(), "--bpf-root", filepath.Join(n1.Dir, "bpf"),
 		"--dns-socket", filepath.Join(n1.Dir, "dns.sock"), "--cni-conf-dir", n1.Dir, "--cni-bin-dir", n1.Dir)
 }
+
+// The tunnel bypasses the other network, which enforces the policies of a passive node's containers.
+func TestTunnelReachesNoContainerOfAPassiveNode(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	n1, n2 := s.AddMachine("n1"), s.AddMachine("n2")
+	cni := func(m *testcluster.Machine, mode string) []string {
+		return []string{
+			"--cni", "--cni-chaining-mode", mode, "--cni-conf-dir", filepath.Join(m.Dir, "net.d"), "--cni-bin-dir", filepath.Join(m.Dir, "cni"),
+			"--tunnel-port", "8473", "--kube-proxy-replacement=false",
+		}
+	}
+	s.dockerBridge(n2)
+	s.Start(n1, cni(n1, "none")...)
+	s.Start(n2, append(s.Invitation(n1, "--worker"), cni(n2, "passive")...)...)
+	client, web := s.pod(n1, "client"), s.dockerContainer(n2, "web", "172.17.0.2")
+	s.Varve(n2, "endpoint", "adopt", "web", "--netns", web.Path(), "--labels", "app=web", "--routed")
+	s.reaches(n2.NS, web.addr, 80)
+
+	s.Eventually("the passive node drops the client's packets", func(ctx context.Context) error {
+		if client.ExchangeTCP(netip.AddrPortFrom(web.addr, 80), 300*time.Millisecond) == nil {
+			t.Fatal("the client has reached a container whose ingress policy nobody applies")
+		}
+		drops, err := n2.Varve(ctx, "observe", "--verdict", "DROPPED")
+		if err == nil && !strings.Contains(drops, "default/web") {
+			err = fmt.Errorf("the drops are %s", drops)
+		}
+		return err
+	})
+	if out, err := n1.Varve(t.Context(), "status"); err == nil || !strings.Contains(out, "node n2, which is passive") {
+		t.Errorf("status: %v: %s; want it to fail, and to name the passive node", err, out)
+	}
+}

@@ -334,7 +334,7 @@ struct config {
 	__u8 new_flow_events; /* send an EVENT_NEW_FLOW for each allowed flow */
 	__u8 handover;	      /* unused */
 	__u8 ipvs;	      /* the host has the addresses of services, for kube-proxy */
-	__u8 pad;
+	__u8 passive;	      /* containers have no programs, so the tunnel must not reach them */
 	__u32 tcp_established_seconds; /* lifetimes of an idle flow; tcp_* also apply to SCTP */
 	__u32 tcp_syn_seconds;	       /* until the first reply */
 	__u32 tcp_closing_seconds;     /* after a RST, or a FIN from both sides */

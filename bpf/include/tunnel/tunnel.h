@@ -409,6 +409,7 @@ static __noinline enum result send_if_fits(struct __sk_buff *skb, const struct p
 __noinline enum result enter_slowly(struct __sk_buff *skb, struct packet *p, bool by_host,
 				    bool rare)
 {
+	const struct config *cfg;
 	const struct tunnel *t;
 	__u32 ifindex;
 
@@ -432,6 +433,9 @@ __noinline enum result enter_slowly(struct __sk_buff *skb, struct packet *p, boo
 	}
 	if (slaves && ifindex)
 		return drop_at_tunnel(skb, p, REASON_NO_ENDPOINT); /* its sender would be lost */
+	cfg = config_get();
+	if (!cfg || cfg->passive)
+		return drop_at_tunnel(skb, p, REASON_NO_ENDPOINT); /* no policy would judge it */
 	if (ifindex && !by_host && !(rare && needs_host(skb, p, ifindex)))
 		return send_if_fits(skb, p, ifindex);
 	t = tunnel_find(&p->dst);

@@ -99,6 +99,9 @@ func (c *Config) RecordedSettings() []string {
 	if len(services.Devices) > 0 {
 		add("devices", strings.Join(services.Devices, ","))
 	}
+	if c.CNI.Chained() {
+		add("cni-chaining-mode", c.CNI.Chaining)
+	}
 	add("dns-proxy", c.DNSProxy)
 	add("sockops-enable", c.SockOps)
 	return all
