@@ -12,6 +12,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/intstr"
 
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/kit/podports"
 	"github.com/varve-net/varve/internal/service"
 	"github.com/varve-net/varve/log/eventpb"
 )
@@ -133,14 +134,11 @@ func slicePorts(s *corev1.Service, pod *corev1.Pod) (all []service.SlicePort) {
 	return all
 }
 
-// namedPort returns 0 if no container of a pod has such a port.
+// namedPort returns 0 if a pod has no such port.
 func namedPort(pod *corev1.Pod, name string, protocol corev1.Protocol) int32 {
-	containers := slices.Concat(pod.Spec.Containers, pod.Spec.InitContainers)
-	for i := range containers {
-		for _, port := range containers[i].Ports {
-			if port.Name == name && port.Protocol == protocol {
-				return port.ContainerPort
-			}
+	for _, port := range namedPortsOf(pod) {
+		if port.Name == name && port.Protocol == podports.Protocol(string(protocol)) {
+			return int32(port.Port)
 		}
 	}
 	return 0

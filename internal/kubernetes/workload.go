@@ -9,6 +9,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	netutils "k8s.io/utils/net"
 
+	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/kit/podports"
 	"github.com/varve-net/varve/log/eventpb"
 )
 
@@ -33,17 +35,28 @@ func workloadOf(p *corev1.Pod) *eventpb.WorkloadSet {
 	if p.Annotations[mirrorAnnotation] != "" {
 		w.Uid = p.Annotations[hashAnnotation]
 	}
-	for _, c := range slices.Concat(p.Spec.InitContainers, p.Spec.Containers) {
-		for _, port := range c.Ports {
-			if port.Name != "" && port.ContainerPort > 0 {
-				w.NamedPorts = append(w.NamedPorts, &eventpb.NamedPort{Name: port.Name, Protocol: protocols[port.Protocol], Port: uint32(port.ContainerPort)})
-			}
+	for _, port := range namedPortsOf(p) {
+		w.NamedPorts = append(w.NamedPorts, &eventpb.NamedPort{Name: port.Name, Protocol: uint32(port.Protocol), Port: uint32(port.Port)})
+	}
+	return w
+}
+
+func namedPortsOf(p *corev1.Pod) []fsm.NamedPort {
+	return podports.Named(containerPorts(p.Spec.Containers), containerPorts(p.Spec.InitContainers))
+}
+
+func containerPorts(containers []corev1.Container) []podports.Container {
+	all := make([]podports.Container, len(containers))
+	for i := range containers {
+		if restart := containers[i].RestartPolicy; restart != nil {
+			all[i].RestartPolicy = string(*restart)
+		}
+		for _, port := range containers[i].Ports {
+			protocol := podports.Protocol(string(port.Protocol))
+			all[i].Ports = append(all[i].Ports, fsm.NamedPort{Name: port.Name, Protocol: protocol, Port: uint16(port.ContainerPort)})
 		}
 	}
-	// If two containers give different ports the same name, the first one counts.
-	slices.SortStableFunc(w.NamedPorts, comparePorts)
-	w.NamedPorts = slices.CompactFunc(w.NamedPorts, func(a, b *eventpb.NamedPort) bool { return comparePorts(a, b) == 0 })
-	return w
+	return all
 }
 
 // addressesOf returns the addresses that a pod has so far.
@@ -62,7 +75,7 @@ func appendIP(to []netip.Addr, text string) []netip.Addr {
 	return to
 }
 
-// hostPortsOf returns how many host ports the runtime asks for.
+// hostPortsOf returns how many host ports the runtime asks for. The kubelet gives it none of an init container or a sidecar.
 func hostPortsOf(p *corev1.Pod) (n int) {
 	for i := range p.Spec.Containers {
 		for _, port := range p.Spec.Containers[i].Ports {
@@ -72,12 +85,6 @@ func hostPortsOf(p *corev1.Pod) (n int) {
 		}
 	}
 	return n
-}
-
-var protocols = map[corev1.Protocol]uint32{"": 6, corev1.ProtocolTCP: 6, corev1.ProtocolUDP: 17, corev1.ProtocolSCTP: 132}
-
-func comparePorts(a, b *eventpb.NamedPort) int {
-	return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.Protocol, b.Protocol))
 }
 
 // ownLabels removes the labels that only varve may give to a pod.

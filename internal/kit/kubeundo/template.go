@@ -9,9 +9,11 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/kit/cli/exit"
 	"github.com/varve-net/varve/internal/kit/kubeapi"
 	"github.com/varve-net/varve/internal/kit/objectpatch"
+	"github.com/varve-net/varve/internal/kit/podports"
 	"github.com/varve-net/varve/log/author"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/verdict/finding"
@@ -161,12 +163,23 @@ type podTemplate struct {
 }
 
 type container struct {
-	Ports []namedPort `json:"ports"`
+	RestartPolicy string `json:"restartPolicy"`
+	Ports         []struct {
+		Name     string `json:"name"`
+		Protocol string `json:"protocol"`
+		Number   uint16 `json:"containerPort"`
+	} `json:"ports"`
 }
 
-type namedPort struct {
-	Name   string `json:"name"`
-	Number uint32 `json:"containerPort"`
+func containerPorts(containers []container) []podports.Container {
+	all := make([]podports.Container, len(containers))
+	for i, c := range containers {
+		all[i].RestartPolicy = c.RestartPolicy
+		for _, p := range c.Ports {
+			all[i].Ports = append(all[i].Ports, fsm.NamedPort{Name: p.Name, Protocol: podports.Protocol(p.Protocol), Port: p.Number})
+		}
+	}
+	return all
 }
 
 // gives reports whether a template gives its pods some traits, as far as these differ from other ones.
@@ -182,10 +195,7 @@ func gives(template objectpatch.Object, traits, other *eventpb.EndpointUpdated) 
 			}
 		}
 	}
-	var ports []namedPort
-	for _, c := range slices.Concat(t.Spec.InitContainers, t.Spec.Containers) {
-		ports = append(ports, c.Ports...)
-	}
+	ports := podports.Named(containerPorts(t.Spec.Containers), containerPorts(t.Spec.InitContainers))
 	for _, p := range slices.Concat(portsOf(traits), portsOf(other)) {
 		wants := slices.Contains(portsOf(traits), p)
 		if wants != slices.Contains(portsOf(other), p) && wants != slices.Contains(ports, p) {
@@ -195,9 +205,9 @@ func gives(template objectpatch.Object, traits, other *eventpb.EndpointUpdated) 
 	return traits.ServiceAccount == other.ServiceAccount || traits.ServiceAccount == cmp.Or(t.Spec.ServiceAccountName, "default")
 }
 
-func portsOf(traits *eventpb.EndpointUpdated) (ports []namedPort) {
+func portsOf(traits *eventpb.EndpointUpdated) (ports []fsm.NamedPort) {
 	for _, p := range traits.NamedPorts {
-		ports = append(ports, namedPort{p.Name, p.Port})
+		ports = append(ports, fsm.NamedPort{Name: p.Name, Protocol: uint8(p.Protocol), Port: uint16(p.Port)})
 	}
 	return ports
 }

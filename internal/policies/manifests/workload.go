@@ -4,13 +4,13 @@ import (
 	"cmp"
 	"crypto/sha256"
 	"fmt"
-	"slices"
 	"strings"
 
 	"go.yaml.in/yaml/v3"
 
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/gitops"
+	"github.com/varve-net/varve/internal/kit/podports"
 	"github.com/varve-net/varve/internal/x/input"
 	"github.com/varve-net/varve/policy"
 )
@@ -25,8 +25,6 @@ type workload struct {
 	hostNetwork bool
 	owners      []workloadKey
 }
-
-var protocols = map[string]uint8{"": policy.ProtoTCP, "TCP": policy.ProtoTCP, "UDP": policy.ProtoUDP, "SCTP": policy.ProtoSCTP}
 
 func (s *Side) addWorkload(file string, o input.Object) (err error) {
 	metadata, template := input.Field(o.Node, "metadata"), o.PodTemplate()
@@ -67,28 +65,38 @@ func (s *Side) addWorkload(file string, o input.Object) (err error) {
 	return nil
 }
 
-// namedPorts returns the ports of a pod, sorted. If two containers use one name, the first one counts.
-func namedPorts(spec *yaml.Node) (ports []fsm.NamedPort, err error) {
-	for _, container := range slices.Concat(gitops.Items(spec, "initContainers"), gitops.Items(spec, "containers")) {
+// namedPorts returns the named ports of a pod, sorted.
+func namedPorts(spec *yaml.Node) ([]fsm.NamedPort, error) {
+	containers, err := containerPorts(gitops.Items(spec, "containers"))
+	if err != nil {
+		return nil, err
+	}
+	initContainers, err := containerPorts(gitops.Items(spec, "initContainers"))
+	if err != nil {
+		return nil, err
+	}
+	return podports.Named(containers, initContainers), nil
+}
+
+func containerPorts(containers []*yaml.Node) (all []podports.Container, err error) {
+	for _, container := range containers {
+		c := podports.Container{RestartPolicy: gitops.Text(container, "restartPolicy")}
 		for _, n := range gitops.Items(container, "ports") {
-			p := fsm.NamedPort{Name: strings.ToLower(gitops.Text(n, "name")), Protocol: protocols[strings.ToUpper(gitops.Text(n, "protocol"))]}
+			protocol := gitops.Text(n, "protocol")
+			p := fsm.NamedPort{Name: strings.ToLower(gitops.Text(n, "name")), Protocol: podports.Protocol(strings.ToUpper(protocol))}
 			if p.Name == "" {
 				continue
 			}
 			if decode(input.Field(n, "containerPort"), &p.Port) != nil || p.Port == 0 || p.Protocol == 0 {
 				return nil, &input.Error{
-					Line: n.Line,
-					Problem: fmt.Sprintf("port %.64q: %.64q of %.64q is no port",
-						p.Name, gitops.Text(n, "containerPort"), cmp.Or(gitops.Text(n, "protocol"), "TCP")),
-					Remedy: "give a containerPort from 1 to 65535, of TCP, UDP or SCTP",
+					Line:    n.Line,
+					Problem: fmt.Sprintf("port %.64q: %.64q of %.64q is no port", p.Name, gitops.Text(n, "containerPort"), cmp.Or(protocol, "TCP")),
+					Remedy:  "give a containerPort from 1 to 65535, of TCP, UDP or SCTP",
 				}
 			}
-			ports = append(ports, p)
+			c.Ports = append(c.Ports, p)
 		}
+		all = append(all, c)
 	}
-	compare := func(a, b fsm.NamedPort) int {
-		return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.Protocol, b.Protocol))
-	}
-	slices.SortStableFunc(ports, compare)
-	return slices.CompactFunc(ports, func(a, b fsm.NamedPort) bool { return compare(a, b) == 0 }), nil
+	return all, nil
 }
