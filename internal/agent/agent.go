@@ -38,7 +38,7 @@ func Run(ctx context.Context, cfg node.Config) error {
 	p.socket = &apisocket.Socket{Path: cfg.Socket, Group: cfg.Group, ReaderGroup: cfg.ReaderGroup, Logger: cfg.Logger}
 	defer p.socket.Close()
 	defer context.AfterFunc(ctx, p.socket.Close)() // new clients must not wait for an agent that is stopping
-	// The parts start again when the node gets another role, another range or larger maps.
+	// The parts start again when the node gets another role, range or IP family, or larger maps.
 	for p.mapSizes = node.MapSizes(&cfg); ; {
 		parts, restart := context.WithCancelCause(ctx)
 		err := run(parts, cfg, p, restart)
@@ -64,10 +64,11 @@ func Run(ctx context.Context, cfg node.Config) error {
 			err = errors.Join(err, failed)
 		}
 		startsAgain := p.change != nil || p.removed || p.newRole
+		describedAgain := errors.Is(err, ipam.ErrNewRange) || errors.Is(err, errMachineChanged)
 		if larger, ok := errors.AsType[reconcile.Growth](err); ok {
 			cfg.Logger.Info("maps are nearly full, and are replaced by larger ones", "entries", map[string]uint32(larger))
 			maps.Copy(p.mapSizes, larger)
-		} else if !startsAgain && !errors.Is(err, ipam.ErrNewRange) {
+		} else if !startsAgain && !describedAgain {
 			return err
 		}
 	}

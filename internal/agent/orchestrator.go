@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
-	"time"
 
 	"connectrpc.com/connect"
 
@@ -18,7 +17,6 @@ import (
 	"github.com/varve-net/varve/internal/kit/orchestrator"
 	"github.com/varve-net/varve/internal/nodes"
 	"github.com/varve-net/varve/internal/server"
-	"github.com/varve-net/varve/internal/x/timing"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/log/raftlog"
@@ -26,6 +24,7 @@ import (
 
 // description has those answers of the orchestrator that are no settings.
 type description struct {
+	settings    *node.Config             // as they were without any answer
 	addresses   []netip.Addr             // of this machine
 	podFamilies []netip.Addr             // an address of each range that the orchestrator gives it, whether it uses them or not
 	undescribed bool                     // the orchestrator has not answered, so the log's description counts
@@ -35,6 +34,7 @@ type description struct {
 // askOrchestrator returns the settings with the orchestrator's answers. A new machine also asks how to join
 // the cluster.
 func (s start) askOrchestrator(ctx context.Context, c node.Config, isNew bool) (_ node.Config, d description, err error) {
+	d.settings = new(c)
 	s.met.NotReady("waiting for the orchestrator's description of this machine")
 	asking, cancel := ctx, context.CancelFunc(func() {})
 	if !isNew { // the log still has the earlier answer
@@ -45,7 +45,8 @@ func (s start) askOrchestrator(ctx context.Context, c node.Config, isNew bool) (
 	if err != nil {
 		if !isNew {
 			c.Logger.Warn("the orchestrator does not answer; the node uses its earlier answer", "error", err)
-			return c, description{undescribed: true}, nil
+			d.undescribed = true
+			return c, d, nil
 		}
 		return c, d, err
 	}
@@ -111,12 +112,8 @@ func (n agent) followOrchestrator(e *enforcer, c *membership, api *server.Server
 	if n.Orchestrator == nil {
 		return
 	}
-	n.parts.Go(func(ctx context.Context) {
-		n.watcher.WhileCurrent(ctx, func(ctx context.Context) {
-			for n.Orchestrator.Ready(ctx, n.Node) != nil && timing.Sleep(ctx, readyRetry) {
-			}
-		})
-	})
+	n.parts.Add(&machineFollower{agent: n, announcer: e.announcer})
+	n.parts.Go(n.reportReady)
 	n.parts.Go(func(ctx context.Context) {
 		n.Orchestrator.ReportStuck(ctx, orchestrator.FollowConfig{Log: n.log, Cluster: n.Cluster, Node: n.Node}, n.env.AppendsErr)
 	})
@@ -138,9 +135,10 @@ func (n agent) followOrchestrator(e *enforcer, c *membership, api *server.Server
 					_, err := n.peers.Node(on.ServerID).InForce(ctx, connect.NewRequest(&varvev1.InForceRequest{Revision: uint64(revision)}))
 					return err
 				},
-				Members: c.Coordinator.MemberNames,
-				Joining: n.env.Use[*nodes.PortGuard]().SetJoining,
-				Silent:  func(ctx context.Context) []string { return silentNodes(ctx, c.Membership, api.Health()) },
+				AllowsFamily: n.settings.EnablesFamily,
+				Members:      c.Coordinator.MemberNames,
+				Joining:      n.env.Use[*nodes.PortGuard]().SetJoining,
+				Silent:       func(ctx context.Context) []string { return silentNodes(ctx, c.Membership, api.Health()) },
 				Addresses: func() []string {
 					all := append(slices.Clone(n.peers.Addresses()), e.announcer.PeerAddress())
 					slices.Sort(all)
@@ -166,6 +164,3 @@ func (n agent) workloads(e *enforcer) *endpoint.WorkloadSource {
 	}
 	return s
 }
-
-// readyRetry is the pause before this node reports again that it can run workloads.
-const readyRetry = 5 * time.Second

@@ -3,6 +3,7 @@ package agent
 import (
 	"context"
 	"fmt"
+	"net/netip"
 
 	"github.com/varve-net/varve/internal/ipam"
 	"github.com/varve-net/varve/internal/kit/self"
@@ -35,6 +36,11 @@ func (m machine) readOwnRecord(ctx context.Context, network *network, r trustedR
 	n := agent{machine: m, network: network, trustedReplica: r, watcher: watcher}
 	if recorded, ok := self.In(view, m.id); ok {
 		n.TakeRecord(recorded, m.undescribed)
+	}
+	for _, given := range []netip.Prefix{m.IPv4Range, m.IPv6Range} {
+		if err := m.ranges(r.log).AddFamily(ctx, given, m.VoterLabel()); err != nil {
+			return none, err
+		}
 	}
 	n.IPv4Range = ipam.UsableRange(&m.Config, m.fixedRanges, view, m.IPv4Range)
 	n.IPv6Range = ipam.UsableRange(&m.Config, m.fixedRanges, view, m.IPv6Range)

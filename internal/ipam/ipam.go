@@ -11,9 +11,13 @@ import (
 	"net/netip"
 	"slices"
 
+	"google.golang.org/protobuf/proto"
+
+	"github.com/varve-net/varve/cluster/member"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/endpoint"
 	"github.com/varve-net/varve/internal/kit/component"
+	"github.com/varve-net/varve/internal/kit/orchestrator"
 	"github.com/varve-net/varve/internal/kit/self"
 	"github.com/varve-net/varve/internal/kit/workload"
 	"github.com/varve-net/varve/internal/x/socket"
@@ -35,17 +39,38 @@ type Ranges struct {
 // First returns this node's first range in the address family of a pool. A node that has run without this family
 // asks the cluster for one.
 func (n Ranges) First(ctx context.Context, pool fsm.Pool) (netip.Prefix, error) {
-	ipv6 := pool.CIDR.Addr().Is6()
+	if me, ok := self.In(n.Log.View(), n.Author.Identity); !ok || me.Left {
+		return n.Log.View().FreeRange(n.Author.Node, pool)
+	}
+	return n.awaitFamily(ctx, pool.CIDR, n.request(pool.CIDR.Addr().Is6()))
+}
+
+// AddFamily asks the cluster for a range that the orchestrator has given to this node, if the node has run without that IP family.
+// A node with a worker's rights cannot simply announce such a range. given may be zero.
+func (n Ranges) AddFamily(ctx context.Context, given netip.Prefix, label orchestrator.VoterLabel) error {
+	view := n.Log.View()
+	me, ok := self.In(view, n.Author.Identity)
+	mustAsk := ok && !me.Left && hasWorkersRights(view, me, label)
+	if !mustAsk || !n.Orchestrated || !given.IsValid() {
+		return nil
+	}
+	_, err := n.awaitFamily(ctx, given, rangeRequest(&eventpb.NodeRangeAdded{Name: n.Author.Node, EndpointCidr: given.String()}))
+	return err
+}
+
+// awaitFamily returns this node's first range in the IP family of cidr. It appends request while the node has none.
+func (n Ranges) awaitFamily(ctx context.Context, cidr netip.Prefix, request *eventpb.Event) (netip.Prefix, error) {
+	ipv6 := cidr.Addr().Is6()
 	for {
 		me, ok := self.In(n.Log.View(), n.Author.Identity)
 		if !ok || me.Left {
-			return n.Log.View().FreeRange(n.Author.Node, pool)
+			return netip.Prefix{}, member.ErrRemoved
 		}
 		if i := slices.IndexFunc(me.EndpointCIDRs, func(r netip.Prefix) bool { return r.Addr().Is6() == ipv6 }); i >= 0 {
 			return me.EndpointCIDRs[i], nil
 		}
 		// A node that has become the leader commits by itself only when none of its appends is still being forwarded.
-		r, err := log.AppendOne(ctx, n.Log, n.Author.OfNode(n.request(ipv6)))
+		r, err := log.AppendOne(ctx, n.Log, n.Author.OfNode(proto.CloneOf(request)))
 		if err == nil {
 			err = n.Log.Wait(ctx, r.Revision)
 		}
@@ -54,9 +79,9 @@ func (n Ranges) First(ctx context.Context, pool fsm.Pool) (netip.Prefix, error) 
 		}
 		refused := r.Outcome == log.OutcomeRejected || errors.Is(err, log.ErrInvalid) || errors.Is(err, log.ErrForbidden)
 		if refused || n.Log.Err() != nil || !timing.Sleep(ctx, component.Retry) {
-			return netip.Prefix{}, fmt.Errorf("this node has no range of the pool %s, and does not get one: %w", pool.CIDR, err)
+			return netip.Prefix{}, fmt.Errorf("this node has no range of %s, and does not get one: %w", cidr, err)
 		}
-		n.Logger.Warn("this node needs a range of addresses, and waits for a leader", "pool", pool.CIDR, "error", err)
+		n.Logger.Warn("this node needs a range of addresses, and waits for a leader", "cidr", cidr, "error", err)
 	}
 }
 

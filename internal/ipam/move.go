@@ -25,8 +25,8 @@ import (
 // ErrNewRange ends the parts of an agent, which then start again with the orchestrator's new range. Traffic goes on.
 var ErrNewRange = errors.New("the orchestrator has given this node another range")
 
-// taken returns an error if another node still has a part of a range.
-func taken(view fsm.View, node string, r netip.Prefix) error {
+// Taken returns an error if another node still has a part of a range.
+func Taken(view fsm.View, node string, r netip.Prefix) error {
 	for n := range view.Nodes() {
 		if i := slices.IndexFunc(n.EndpointCIDRs, r.Overlaps); i >= 0 && !n.Left && n.Name != node {
 			return fmt.Errorf("node %s still has %s; end its containers in that range, or run `varve node remove %[1]s` if it is gone",
@@ -44,8 +44,12 @@ func MustWait(view fsm.View, node string, r netip.Prefix, label orchestrator.Vot
 		return false
 	}
 	given := slices.ContainsFunc(n.EndpointCIDRs, func(has netip.Prefix) bool { return has.Bits() <= r.Bits() && has.Contains(r.Addr()) })
-	mustAsk := n.Worker || label.NeedsVote(view, n)
-	return (mustAsk && !given) || taken(view, node, r) != nil
+	return (hasWorkersRights(view, n, label) && !given) || Taken(view, node, r) != nil
+}
+
+// hasWorkersRights reports whether a node may be unable to announce a range that the log has not given to it.
+func hasWorkersRights(view fsm.View, n *fsm.Node, label orchestrator.VoterLabel) bool {
+	return n.Worker || label.NeedsVote(view, n)
 }
 
 // askAgain is how long a node waits after the log has refused a range. Each refusal may take a revision.
@@ -123,7 +127,7 @@ func (m *Mover) next(ctx context.Context, view fsm.View) (netip.Prefix, error) {
 
 // ask asks the log for a range as soon as it is free.
 func (m *Mover) ask(ctx context.Context, view fsm.View, r netip.Prefix) {
-	err := taken(view, m.Author.Node, r)
+	err := Taken(view, m.Author.Node, r)
 	if err == nil {
 		if time.Now().Before(m.askAt) {
 			return

@@ -65,6 +65,8 @@ type Follower struct {
 	Fits func(fsm.View, []*policy.Policy) error
 	// InForce waits until a revision is in force on a node. If it is nil, policies get no condition Enforced.
 	InForce func(context.Context, *fsm.Node, log.Revision) error
+	// AllowsFamily reports whether the settings let pods have the IP family of an address. If it is nil, no node gains a family.
+	AllowsFamily func(netip.Addr) bool
 	// Edge says whether pools, L2 policies and the objects of BGP are read.
 	Edge   VIPSettings
 	Logger *slog.Logger
@@ -85,7 +87,8 @@ type Follower struct {
 	// reduced has the [policy.Ref] of each policy that is in the log without its rules with secrets.
 	reduced sync.Map
 
-	noted map[string]rangesNote // by node
+	noted   map[string]sentNote // by stream
+	joining map[string]bool     // the Nodes that were not in the log, and whose agents have not said yet that the network is ready
 
 	fence *fence // nil: new pods do not wait
 	local localNamespaces

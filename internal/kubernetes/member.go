@@ -244,13 +244,24 @@ func (c *Client) NetworkReady(ctx context.Context, node string) error {
 	})
 }
 
+// awaitsNetwork reports whether a Node lacks something that [Client.NetworkReady] does.
+func (c *Client) awaitsNetwork(n *corev1.Node) bool {
+	isUp := slices.ContainsFunc(n.Status.Conditions, func(condition corev1.NodeCondition) bool {
+		return condition.Reason == reasonUp && condition.Status == corev1.ConditionFalse
+	})
+	return !isUp || slices.ContainsFunc(n.Spec.Taints, c.isNotReadyTaint)
+}
+
+func (c *Client) isNotReadyTaint(t corev1.Taint) bool {
+	return t.Key == cmp.Or(c.taintKey, orchestrator.NotReadyTaint)
+}
+
 func (c *Client) removeTaint(ctx context.Context, node string) error {
 	n := &corev1.Node{}
 	if err := c.core.Get().Resource("nodes").Name(node).Do(ctx).Into(n); err != nil {
 		return err
 	}
-	key := cmp.Or(c.taintKey, orchestrator.NotReadyTaint)
-	rest := slices.DeleteFunc(slices.Clone(n.Spec.Taints), func(t corev1.Taint) bool { return t.Key == key })
+	rest := slices.DeleteFunc(slices.Clone(n.Spec.Taints), c.isNotReadyTaint)
 	if len(rest) == len(n.Spec.Taints) {
 		return nil
 	}

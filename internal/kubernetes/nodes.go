@@ -39,6 +39,7 @@ func (f *Follower) nodes() kind {
 			labelled := &eventpb.NodeLabelled{Name: n.Name, Labels: labels}
 			return &desired{
 				addresses: statusAddresses(n), ranVarve: machineOf(n).Ran, ranges: podRanges(n),
+				internal: internalAddresses(n), awaitsNetwork: f.Client.awaitsNetwork(n),
 				event: &eventpb.Event{Payload: &eventpb.Event_NodeLabelled{NodeLabelled: labelled}},
 			}
 		},
@@ -46,14 +47,16 @@ func (f *Follower) nodes() kind {
 		change: func(view fsm.View, name string, w *desired) *eventpb.Event {
 			w = f.fitLabels(view, nodesName, name, w)
 			if w == nil {
+				f.forgetNotes(name)
 				return nil
 			}
 			n, ok := view.Node(name)
 			if !ok || n.Left {
+				f.awaitJoin(name)
 				return deferred // the node has not joined yet
 			}
 			if maps.Equal(n.OrchestratorLabels, w.event.GetNodeLabelled().Labels) {
-				return f.noteRanges(view, n, w.ranges)
+				return f.noteForAgent(view, n, w)
 			}
 			if f.isPromoted(view, n, w.event.GetNodeLabelled().Labels) {
 				return &eventpb.Event{Payload: &eventpb.Event_NodeLeft{NodeLeft: &eventpb.NodeLeft{Name: name}}}

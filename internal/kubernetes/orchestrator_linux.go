@@ -96,6 +96,7 @@ func (k kubernetesAgent) follower(f orchestrator.FollowConfig) *Follower {
 		Fits:            f.Fits,
 		InForce:         f.Enforced,
 		PodRanges:       f.PodRanges,
+		AllowsFamily:    f.AllowsFamily,
 		Edge:            k.vips,
 		RecordUsers:     k.recordUsers,
 		WriteEndpoints:  k.writeEndpoints,

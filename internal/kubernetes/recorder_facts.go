@@ -135,7 +135,7 @@ func (f *Follower) recordedNodes() kind {
 			return nil
 		}
 		w := read(n)
-		w.internal = slices.DeleteFunc(internalAddresses(n), isOnlyLocal)
+		w.internal = slices.DeleteFunc(w.internal, isOnlyLocal)
 		w.addresses = slices.DeleteFunc(w.addresses, func(a netip.Addr) bool { return slices.Contains(w.internal, a) })
 		return w
 	}

@@ -2,6 +2,7 @@ package kubernetes
 
 import (
 	"errors"
+	"fmt"
 	"log/slog"
 	"net/http"
 	"net/http/httptest"
@@ -161,5 +162,25 @@ func TestARecorderReadsARenewedToken(t *testing.T) {
 			t.Errorf("with the token of %s: %v", inFile.Host, err)
 		}
 		inFile.Host = server.URL
+	}
+}
+
+func TestARecorderFollowsTheChangesOfANode(t *testing.T) {
+	t.Parallel()
+	r := newRecording(t)
+	r.after(nil)
+	changed := recordedNode("one", "192.0.2.9")
+	changed.Labels = map[string]string{corev1.LabelTopologyZone: "west", controlPlaneLabel: ""}
+	for _, object := range []*corev1.Node{changed, recordedNode("one", "192.0.2.1")} {
+		r.after(nil, r.nodes.Update(object))
+		n, _ := r.log.View().Node("one")
+		got := fmt.Sprint(n.Zone, n.KubeAPIServer, n.Addresses, n.OrchestratorLabels)
+		want := fmt.Sprint(object.Labels[corev1.LabelTopologyZone], object == changed, internalAddresses(object), object.Labels)
+		if got != want {
+			t.Errorf("the log has %s, want %s", got, want)
+		}
+	}
+	if r.log.View().StreamRevision("note/kubernetes/node/one") != 0 {
+		t.Error("the log has a note for an agent, though the node has none")
 	}
 }

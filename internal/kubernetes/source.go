@@ -86,8 +86,10 @@ type desired struct {
 	// ranVarve says that varve runs on a Node, or has run there.
 	ranVarve bool
 	ranges   []netip.Prefix // the podCIDRs of a Node
-	// These are for a recorder. internal are the addresses of a Node for the log.
-	internal []netip.Addr
+	internal []netip.Addr   // the addresses of a Node that have the type InternalIP
+	// awaitsNetwork says that a Node lacks what [Client.NetworkReady] does.
+	awaitsNetwork bool
+	// refusals is for a recorder.
 	refusals int
 	// holds is how often the object was held because the log has refused it.
 	holds int

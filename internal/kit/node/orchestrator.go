@@ -43,6 +43,14 @@ func (c *Config) TakeMachine(m orchestrator.Machine, keepsVote bool) {
 	}
 }
 
+// EnablesFamily reports whether the IP family of an address is enabled.
+func (c *Config) EnablesFamily(a netip.Addr) bool {
+	if a.Is4() {
+		return c.EnableIPv4
+	}
+	return c.EnableIPv6
+}
+
 // TakeRecord completes the settings from the log's record of this node. undescribed says that the orchestrator has
 // not answered.
 func (c *Config) TakeRecord(recorded *fsm.Node, undescribed bool) {

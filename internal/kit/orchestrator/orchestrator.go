@@ -145,6 +145,8 @@ type FollowConfig struct {
 	Fits func(fsm.View, []*policy.Policy) error
 	// PodRanges says that endpoints get their addresses from the ranges of their machine.
 	PodRanges bool
+	// AllowsFamily reports whether the settings let endpoints have the IP family of an address.
+	AllowsFamily func(netip.Addr) bool
 	// Enforced waits until a revision is in force on a node.
 	Enforced func(context.Context, *fsm.Node, log.Revision) error
 }

@@ -10,6 +10,9 @@ import (
 // ControlPlaneLabel is the label of the nodes of Kubernetes' control plane.
 const ControlPlaneLabel = "node-role.kubernetes.io/control-plane"
 
+// ZoneLabel is the label with the zone of a node.
+const ZoneLabel = "topology.kubernetes.io/zone"
+
 // VoterLabel is "KEY" or "KEY=VALUE". It selects the nodes that may vote besides those of the control plane. If it is
 // empty, and no node belongs to the control plane, any node may get a vote, and has a voter's rights only then.
 type VoterLabel string

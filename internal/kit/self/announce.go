@@ -59,6 +59,7 @@ type Announcer struct {
 	unlisted   atomic.Int64 // how many addresses of the host the last description had no room for
 
 	queued chan struct{}
+	place  atomic.Pointer[Place] // nil: that of Config
 
 	gateways        gatewayMemory
 	allReadGateways atomic.Bool // all nodes know the field, though the log does not say so yet
@@ -92,7 +93,9 @@ func (n *Announcer) Run(ctx context.Context) error {
 func (n *Announcer) Queued() <-chan struct{} { return n.queued }
 
 // PeerAddress returns this node's address for other nodes; empty: they cannot reach it.
-func (n *Announcer) PeerAddress() string { return n.peerAddressAt(n.advertised(n.Facts.State())) }
+func (n *Announcer) PeerAddress() string {
+	return n.peerAddressAt(n.finder().advertised(n.Facts.State()))
+}
 
 // Announce appends the event that describes this node, with its next public key, if anything in it is new.
 func (n *Announcer) Announce(ctx context.Context) error { return n.announceWith(ctx, true) }
@@ -154,7 +157,7 @@ func (n *Announcer) announceWith(ctx context.Context, nextKey bool) error {
 // time may all claim an address that every host has. Those that the log refuses go on without it.
 func (n *Announcer) announceAtStart(ctx context.Context) error {
 	for {
-		before, _ := n.findAddresses(n.Facts.State()) // announceWith returns the error
+		before, _ := n.finder().findAddresses(n.Facts.State()) // announceWith returns the error
 		err := n.announceWith(ctx, false)
 		if self, ok := In(n.Log.View(), n.Identity); err != nil && ok && self.Left {
 			return member.ErrRemoved // with a token, the machine then joins again
@@ -165,7 +168,7 @@ func (n *Announcer) announceAtStart(ctx context.Context) error {
 		if err == nil || !timing.Sleep(ctx, component.Retry) {
 			return err
 		}
-		if now, _ := n.findAddresses(n.Facts.State()); slices.Equal(now.all, before.all) { // announceWith returns the error
+		if now, _ := n.finder().findAddresses(n.Facts.State()); slices.Equal(now.all, before.all) { // announceWith returns the error
 			return err
 		}
 	}
@@ -203,14 +206,14 @@ func (n *Announcer) announceAgain(ctx context.Context) {
 
 // describe returns the description of this node as it is now.
 func (n *Announcer) describe(view fsm.View) (*eventpb.NodeJoined, error) {
-	own, err := n.findAddresses(view)
+	own, err := n.finder().findAddresses(view)
 	if err != nil {
 		return nil, err
 	}
-	addrs := own.all
+	addrs, place := own.all, n.currentPlace()
 	joined := &eventpb.NodeJoined{
-		Name: n.Node, KubeApiserver: n.KubeAPIServer, PolicyAuditMode: n.PolicyAuditMode, EnablePolicy: string(n.Enforcement),
-		ServerId: n.ServerID, PeerAddress: own.peer, Version: n.Version, Zone: n.Zone, Worker: n.Worker, Labels: n.Labels,
+		Name: n.Node, KubeApiserver: place.KubeAPIServer, PolicyAuditMode: n.PolicyAuditMode, EnablePolicy: string(n.Enforcement),
+		ServerId: n.ServerID, PeerAddress: own.peer, Version: n.Version, Zone: place.Zone, Worker: n.Worker, Labels: n.Labels,
 		Native: n.Native && (n.takesNative() || announcedNative(view, n.Node)), Settings: n.Settings,
 	}
 	if view.Corrected(fsm.CorrectionDirectServerReturn) || isEmpty(view) { // until then, some node may not read it
