@@ -65,19 +65,15 @@ func Is(location string) bool {
 	return err == nil && info.IsDir()
 }
 
-// Open returns the archive at s3://BUCKET/PREFIX[?addressing=STYLE], or in a folder. Readers may also name a branch
-// in it. Open only checks the form of the location.
+// Open returns the archive at s3://BUCKET/PREFIX[?addressing=STYLE&kms-key=KEY], or in a folder. Readers may also name
+// a branch in it. Open only checks the form of the location.
 func Open(location string) (*Archive, error) {
 	a := &Archive{location: location, root: root}
-	addressing := addressingAuto
+	b := &bucket{addressing: addressingAuto}
 	if base, query, ok := strings.Cut(location, "?"); ok && strings.Contains(base, "://") {
 		a.location, a.query, location = base, "?"+query, base
-		addressing, ok = strings.CutPrefix(query, "addressing=")
-		known := addressing == addressingAuto || addressing == addressingVirtual || addressing == addressingPath
-		if !ok || !known {
-			return nil, errors.New(
-				"the only parameter is addressing=auto, virtual or path; endpoint and credentials come from the environment, such as AWS_ENDPOINT_URL",
-			)
+		if err := b.setParameters(query); err != nil {
+			return nil, err
 		}
 	}
 	if location != "/" && !strings.HasSuffix(location, "://") {
@@ -96,7 +92,8 @@ func Open(location string) (*Archive, error) {
 			"give s3://BUCKET/PREFIX or a folder; endpoint and credentials come from the environment, such as AWS_ENDPOINT_URL",
 		)
 	default:
-		a.store = &s3Store{bucket: &bucket{name: name, addressing: addressing, given: strings.TrimLeft(prefix+"/", "/")}, root: root}
+		b.name, b.given = name, strings.TrimLeft(prefix+"/", "/")
+		a.store = &s3Store{bucket: b, root: root}
 	}
 	return a, nil
 }

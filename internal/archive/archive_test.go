@@ -24,6 +24,7 @@ func TestLocations(t *testing.T) {
 	t.Parallel()
 	for location, good := range map[string]bool{
 		"s3://audit": true, "s3://audit/a/b/": true, "s3://audit/a?addressing=path": true,
+		"s3://audit?kms-key=alias/audit&addressing=path": true, "s3://audit?kms-key=": false, "s3://audit?kms-key=a&secret=b": false,
 		"s3://audit?addressing=secret": false, "/srv/audit": true,
 		"audit": false, "s3://": false, "https://audit/a": false, "s3://key:secret@audit": false,
 		"s3://audit?region=x": false, "/srv/" + root + "/x": false,

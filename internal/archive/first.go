@@ -10,8 +10,6 @@ import (
 	"path"
 	"path/filepath"
 
-	smithyhttp "github.com/aws/smithy-go/transport/http"
-
 	"github.com/varve-net/varve/internal/x/durable"
 )
 
@@ -39,14 +37,14 @@ func (s *s3Store) putNew(ctx context.Context, key string, data []byte) error {
 	if err != nil {
 		return err
 	}
-	err = s.send(ctx, c, key, data, true)
-	if answer, ok := errors.AsType[*smithyhttp.ResponseError](err); ok {
-		switch answer.HTTPStatusCode() {
+	return writeError(s.writeEncrypted(ctx, c, func(e encryption) error {
+		err := s.send(ctx, c, key, data, true, e)
+		switch httpStatus(err) {
 		case http.StatusBadRequest, http.StatusForbidden, http.StatusNotImplemented: // the server may not know the condition
-			err = s.send(ctx, c, key, data, false)
+			return s.send(ctx, c, key, data, false, e)
 		}
-	}
-	return writeError(err)
+		return err
+	}))
 }
 
 func (f folder) putNew(ctx context.Context, key string, data []byte) error {

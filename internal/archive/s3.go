@@ -90,18 +90,22 @@ func (s *s3Store) put(ctx context.Context, key string, data []byte) error {
 	if err != nil {
 		return err
 	}
-	// A bucket policy forbids overwrites by denying each PUT without If-None-Match. Other servers refuse that header.
-	conditional := s.conditional.Load()
-	if err = s.send(ctx, c, key, data, conditional); !conditional && errorCode(err) == "AccessDenied" {
-		if again := s.send(ctx, c, key, data, true); again == nil || errorCode(again) == "PreconditionFailed" {
-			s.conditional.Store(true)
-			err = again
+	return writeError(s.writeEncrypted(ctx, c, func(e encryption) error {
+		// A bucket policy forbids overwrites by denying each PUT without If-None-Match. Other servers refuse that header.
+		conditional := s.conditional.Load()
+		err := s.send(ctx, c, key, data, conditional, e)
+		if conditional || errorCode(err) != codeAccessDenied {
+			return err
 		}
-	}
-	return writeError(err)
+		if again := s.send(ctx, c, key, data, true, e); passedPolicy(again) {
+			s.conditional.Store(true)
+			return again
+		}
+		return err
+	}))
 }
 
-func (s *s3Store) send(ctx context.Context, c *connection, key string, data []byte, conditional bool) error {
+func (s *s3Store) send(ctx context.Context, c *connection, key string, data []byte, conditional bool, e encryption) error {
 	sum := md5.Sum(data)
 	request := &s3.PutObjectInput{
 		Bucket: &s.name, Key: new(s.prefix(c) + key), Body: bytes.NewReader(data), ContentMD5: new(base64.StdEncoding.EncodeToString(sum[:])),
@@ -109,8 +113,22 @@ func (s *s3Store) send(ctx context.Context, c *connection, key string, data []by
 	if conditional {
 		request.IfNoneMatch = new("*")
 	}
+	e.addTo(request)
 	_, err := c.PutObject(ctx, request)
 	return err
+}
+
+const codeAccessDenied = "AccessDenied"
+
+// passedPolicy reports whether the result of a PUT shows that the bucket's policy allows its headers.
+func passedPolicy(err error) bool { return err == nil || errorCode(err) == "PreconditionFailed" }
+
+// httpStatus returns 0 if the server has not answered.
+func httpStatus(err error) int {
+	if answer, ok := errors.AsType[*smithyhttp.ResponseError](err); ok {
+		return answer.HTTPStatusCode()
+	}
+	return 0
 }
 
 func errorCode(err error) string {
@@ -156,8 +174,11 @@ func withRemedy(err error) error {
 		return errCold
 	case "SecondLevelDomainForbidden", "PathStyleDomainForbidden":
 		remedy = "the server needs the bucket in the host name; add ?addressing=virtual to the archive's URL"
-	case "AccessDenied":
-		remedy = "readers need s3:ListBucket and s3:GetObject, agents also s3:PutObject"
+	case codeAccessDenied, "KMS.AccessDeniedException":
+		remedy = "readers need s3:ListBucket and s3:GetObject, agents also s3:PutObject; " +
+			"if the bucket uses a KMS key, readers need kms:Decrypt on it, agents also kms:GenerateDataKey"
+	case "KMS.DisabledException", "KMS.NotFoundException", "KMS.KMSInvalidStateException":
+		remedy = "check that the KMS key exists and is enabled, in the region of the bucket"
 	}
 	return fmt.Errorf("%w; %s", err, remedy)
 }
@@ -165,11 +186,9 @@ func withRemedy(err error) error {
 // writeError is like withRemedy for a request that changes an object. Services refuse to change a protected object with
 // many error codes, but with few statuses.
 func writeError(err error) error {
-	if answer, ok := errors.AsType[*smithyhttp.ResponseError](err); ok {
-		switch answer.HTTPStatusCode() {
-		case http.StatusBadRequest, http.StatusForbidden, http.StatusMethodNotAllowed, http.StatusConflict, http.StatusPreconditionFailed:
-			return deniedError{withRemedy(err)}
-		}
+	switch httpStatus(err) {
+	case http.StatusBadRequest, http.StatusForbidden, http.StatusMethodNotAllowed, http.StatusConflict, http.StatusPreconditionFailed:
+		return deniedError{withRemedy(err)}
 	}
 	return withRemedy(err)
 }

@@ -10,6 +10,8 @@ import (
 	"net/netip"
 	"net/url"
 	"regexp"
+	"slices"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -35,6 +37,29 @@ type bucket struct {
 	http             aws.HTTPClient             // nil: that of the SDK
 	connection       atomic.Pointer[connection] // nil until the server has answered
 	conditional      atomic.Bool                // the bucket's policy demands If-None-Match
+
+	kmsKey string                           // from the URL; empty: the bucket decides
+	chosen atomic.Pointer[chosenEncryption] // nil until a PUT has needed headers for encryption
+}
+
+// kmsKeyForm matches the ID, the alias or the ARN of a KMS key.
+var kmsKeyForm = regexp.MustCompile(`^[\w:/-]+$`)
+
+// setParameters takes the query of the archive's URL. The error does not repeat it, because it may have credentials.
+func (s *bucket) setParameters(query string) error {
+	for parameter := range strings.SplitSeq(query, "&") {
+		name, value, _ := strings.Cut(parameter, "=")
+		switch {
+		case name == "addressing" && slices.Contains([]string{addressingAuto, addressingVirtual, addressingPath}, value):
+			s.addressing = value
+		case name == "kms-key" && kmsKeyForm.MatchString(value):
+			s.kmsKey = value
+		default:
+			return errors.New("the only parameters are addressing=auto, virtual or path, and kms-key=ARN; " +
+				"endpoint and credentials come from the environment, such as AWS_ENDPOINT_URL")
+		}
+	}
+	return nil
 }
 
 // connection is a client that reaches the bucket, and the prefix of the archive's folders there.

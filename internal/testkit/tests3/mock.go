@@ -38,6 +38,13 @@ type Rules struct {
 	NeedsCondition bool
 	// Overwrite answers a PUT for a key that exists, and Delete a DELETE.
 	Overwrite, Delete Refusal
+	// Default is the bucket's default encryption; zero: it has none. ReadDefault answers a request for it.
+	Default     Encryption
+	ReadDefault Refusal
+	// AllowsEncryption is a bucket policy about the headers of a PUT; nil: it allows all.
+	AllowsEncryption func(Encryption) bool
+	// KMS answers a PUT that needs a key of KMS.
+	KMS Refusal
 }
 
 // Usage counts what a [Mock] has done.
@@ -55,6 +62,8 @@ type Mock struct {
 	mu      sync.Mutex
 	objects map[string][]byte
 	usage   Usage
+
+	encrypted map[Encryption]int // see Encrypted
 }
 
 // Usage returns what the server has done since the last call.
@@ -114,6 +123,8 @@ func (m *Mock) answer(r *http.Request, body []byte) (answer []byte, _ Refusal) {
 		return []byte("<ListAllMyBucketsResult><Buckets/></ListAllMyBucketsResult>"), Refusal{}
 	case bucket != m.Bucket:
 		return nil, Refusal{http.StatusNotFound, "NoSuchBucket"}
+	case r.URL.Query().Has("encryption"):
+		return m.defaultEncryption()
 	case r.Method == http.MethodPut:
 		return nil, m.put(r, key, body)
 	case r.Method == http.MethodDelete:
@@ -136,6 +147,7 @@ func (m *Mock) put(r *http.Request, key string, body []byte) Refusal {
 	sum, given := md5.Sum(body), r.Header.Get("Content-MD5")
 	_, exists := m.objects[key]
 	conditional := r.Header.Get("If-None-Match") == "*"
+	asked, used := m.encryptionOf(r)
 	switch {
 	case given == "" && m.NeedsMD5:
 		return Refusal{http.StatusBadRequest, "InvalidRequest"}
@@ -143,6 +155,10 @@ func (m *Mock) put(r *http.Request, key string, body []byte) Refusal {
 		return Refusal{http.StatusBadRequest, "BadDigest"}
 	case m.NeedsCondition && !conditional:
 		return Refusal{http.StatusForbidden, "AccessDenied"}
+	case m.AllowsEncryption != nil && !m.AllowsEncryption(asked):
+		return Refusal{http.StatusForbidden, "AccessDenied"}
+	case used.Key != "" && m.KMS.Status != 0:
+		return m.KMS
 	case exists && m.Overwrite.Status != 0:
 		return m.Overwrite
 	case exists && conditional:
@@ -151,6 +167,10 @@ func (m *Mock) put(r *http.Request, key string, body []byte) Refusal {
 	if m.objects == nil {
 		m.objects = map[string][]byte{}
 	}
+	if m.encrypted == nil {
+		m.encrypted = map[Encryption]int{}
+	}
+	m.encrypted[used]++
 	m.usage.Puts++
 	m.objects[key] = body
 	return Refusal{}
