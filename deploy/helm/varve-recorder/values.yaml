@@ -48,6 +48,10 @@ extraArgs: []
 # Secrets whose keys become environment variables, such as the credentials for S3.
 envFromSecrets: []
 
+serviceAccount:
+  # Such as eks.amazonaws.com/role-arn, which gives the recorder an IAM role for its archive.
+  annotations: {}
+
 # The default request for memory is 384Mi, which queries about 5,000 pods need. Below a limit, it is 128Mi.
 resources:
   requests: {cpu: 50m}

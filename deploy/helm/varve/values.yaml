@@ -276,7 +276,7 @@ podLabels: {}
 podAnnotations: {}
 serviceAccounts:
   cilium: # the agent's account, under Cilium's key
-    annotations: {}
+    annotations: {} # such as eks.amazonaws.com/role-arn, which gives an IAM role to every node
 resources: {requests: {cpu: 100m}} # for the agent. The default request for memory is 256Mi plus bpf.memoryRequestMiB, or 256Mi below a limit. Without a request for CPU, pods start very slowly on a busy node
 initResources: {}
 priorityClassName: system-node-critical

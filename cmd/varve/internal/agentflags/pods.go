@@ -27,7 +27,8 @@ func addPods(l *setting.List) {
 	l.Value("podLabels", "{}", "").Schema(isLabels)
 	l.Value("podAnnotations", "{}", "").Schema(setting.IsTexts)
 	l.Group("serviceAccounts.cilium", "the agent's account, under Cilium's key")
-	l.Value("serviceAccounts.cilium.annotations", "{}", "").Schema(setting.IsTexts)
+	l.Value("serviceAccounts.cilium.annotations", "{}", "such as eks.amazonaws.com/role-arn, which gives an IAM role to every node").
+		Schema(setting.IsTexts)
 	l.Value("resources", "{requests: {cpu: 100m}}",
 		"for the agent. The default request for memory is 256Mi plus bpf.memoryRequestMiB, or 256Mi below a limit. "+
 			"Without a request for CPU, pods start very slowly on a busy node").

@@ -3,7 +3,7 @@ kind: ServiceAccount
 metadata:
   name: {{ .Release.Name }}
   namespace: {{ .Release.Namespace }}
-  {{- include "varve.metadata" (list $) }}
+  {{- include "varve.metadata" (list $ (dict "annotations" (.Values.serviceAccount | default dict).annotations)) }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
