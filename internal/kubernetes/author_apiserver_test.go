@@ -166,6 +166,7 @@ func (e *edited) blames(what string, want ...string) {
 
 func testFieldManagers(t *testing.T, c *Client) {
 	s := newStation(t)
+	s.awaitJoin(testlog.Node) // its agent is starting, so it needs no note
 	for name := range s.sources {
 		s.list(name)
 	}
