@@ -411,10 +411,10 @@ type Config struct {
 	GatewayMAC            [6]byte // MAC address of the host side of every veth pair
 	EnableIPv4            bool
 	EnableIPv6            bool
-	NewFlowEvents         bool // send an EventNewFlow for each allowed flow
-	Handover              bool // has no effect
-	IPVS                  bool // the host has the addresses of services, for kube-proxy
-	Passive               bool // containers have no programs, so the tunnel must not reach them
+	NewFlowEvents         bool   // send an EventNewFlow for each allowed flow
+	Handover              bool   // has no effect
+	IPVS                  bool   // the host has the addresses of services, for kube-proxy
+	Passive               bool   // containers have no programs, so the tunnel must not reach them
 	TCPEstablishedSeconds uint32 // for TCP and SCTP
 	TCPSynSeconds         uint32 // until the first reply
 	TCPClosingSeconds     uint32 // after a RST, or a FIN from both sides
