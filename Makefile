@@ -407,7 +407,7 @@ deps-race:
 deps-demo:
 	@GO=$(GO) hack/deps.sh go root
 deps-test:
-	@GO=$(GO) hack/deps.sh go root net disk dns http bgp browser
+	@GO=$(GO) hack/deps.sh go root net disk dns http bgp browser networkd
 deps-vm:
 	@GO=$(GO) hack/deps.sh go net bgp vm
 deps-distro:

@@ -23,6 +23,7 @@
 #include "peer/sender.h"
 #include "tunnel/tunnel_in.h"
 #include "tunnel/tunnel_out.h"
+#include "uplink/stacked.h"
 
 /*
  * Checks that own may send p, or is the receiver of p. It returns 0 or the reason to drop.
@@ -450,6 +451,7 @@ static __always_inline enum result judge_packet(struct __sk_buff *skb, enum dire
 
 SEC("tc") enum result from_container(struct __sk_buff *skb)
 {
+	forget_leaving(skb);
 	if (slaves) { /* a container can set any mark and priority on its sockets */
 		set_mark(skb, 0);
 		forget_arrival(skb);

@@ -728,6 +728,7 @@ const (
 	endpointMapProxy          = "proxy"
 	endpointMapRefusals       = "refusals"
 	endpointMapRouted         = "routed"
+	endpointMapRouters        = "routers"
 	endpointMapScratch        = "scratch"
 	endpointMapSeals          = "seals"
 	endpointMapSearches       = "searches"
@@ -854,6 +855,7 @@ type endpointMapSpecs struct {
 	Proxy         *ebpf.MapSpec `ebpf:"proxy"`
 	Refusals      *ebpf.MapSpec `ebpf:"refusals"`
 	Routed        *ebpf.MapSpec `ebpf:"routed"`
+	Routers       *ebpf.MapSpec `ebpf:"routers"`
 	Scratch       *ebpf.MapSpec `ebpf:"scratch"`
 	Seals         *ebpf.MapSpec `ebpf:"seals"`
 	Searches      *ebpf.MapSpec `ebpf:"searches"`
@@ -950,6 +952,7 @@ type endpointMaps struct {
 	Proxy         *ebpf.Map `ebpf:"proxy"`
 	Refusals      *ebpf.Map `ebpf:"refusals"`
 	Routed        *ebpf.Map `ebpf:"routed"`
+	Routers       *ebpf.Map `ebpf:"routers"`
 	Scratch       *ebpf.Map `ebpf:"scratch"`
 	Seals         *ebpf.Map `ebpf:"seals"`
 	Searches      *ebpf.Map `ebpf:"searches"`
@@ -1020,6 +1023,7 @@ func (m *endpointMaps) Close() error {
 		m.Proxy,
 		m.Refusals,
 		m.Routed,
+		m.Routers,
 		m.Scratch,
 		m.Seals,
 		m.Searches,

@@ -206,6 +206,7 @@ func TestMapTypes(t *testing.T) {
 		"held":          {4, reflect.TypeFor[abi.HeldValue]().Size()},
 		"clock":         {4, reflect.TypeFor[abi.Clock]().Size()},
 		"hops":          {4, 104}, // used only by the programs
+		"routers":       {16, 1},  // the same
 		"events":        {0, 0},
 		"meters":        {4, reflect.TypeFor[abi.Meter]().Size()},
 		"meter_use":     {4, reflect.TypeFor[abi.MeterUse]().Size()},

@@ -438,6 +438,7 @@ const (
 	netfilterMapPolicy       = "policy"
 	netfilterMapProxy        = "proxy"
 	netfilterMapRouted       = "routed"
+	netfilterMapRouters      = "routers"
 	netfilterMapShares       = "shares"
 	netfilterMapSockets      = "sockets"
 	netfilterMapTunnelMtu    = "tunnel_mtu"
@@ -526,6 +527,7 @@ type netfilterMapSpecs struct {
 	Policy       *ebpf.MapSpec `ebpf:"policy"`
 	Proxy        *ebpf.MapSpec `ebpf:"proxy"`
 	Routed       *ebpf.MapSpec `ebpf:"routed"`
+	Routers      *ebpf.MapSpec `ebpf:"routers"`
 	Shares       *ebpf.MapSpec `ebpf:"shares"`
 	Sockets      *ebpf.MapSpec `ebpf:"sockets"`
 	TunnelMtu    *ebpf.MapSpec `ebpf:"tunnel_mtu"`
@@ -590,6 +592,7 @@ type netfilterMaps struct {
 	Policy       *ebpf.Map `ebpf:"policy"`
 	Proxy        *ebpf.Map `ebpf:"proxy"`
 	Routed       *ebpf.Map `ebpf:"routed"`
+	Routers      *ebpf.Map `ebpf:"routers"`
 	Shares       *ebpf.Map `ebpf:"shares"`
 	Sockets      *ebpf.Map `ebpf:"sockets"`
 	TunnelMtu    *ebpf.Map `ebpf:"tunnel_mtu"`
@@ -628,6 +631,7 @@ func (m *netfilterMaps) Close() error {
 		m.Policy,
 		m.Proxy,
 		m.Routed,
+		m.Routers,
 		m.Shares,
 		m.Sockets,
 		m.TunnelMtu,

@@ -438,6 +438,7 @@ const (
 	probeMapPolicy       = "policy"
 	probeMapProxy        = "proxy"
 	probeMapRouted       = "routed"
+	probeMapRouters      = "routers"
 	probeMapShares       = "shares"
 	probeMapSockets      = "sockets"
 	probeMapTunnelMtu    = "tunnel_mtu"
@@ -525,6 +526,7 @@ type probeMapSpecs struct {
 	Policy       *ebpf.MapSpec `ebpf:"policy"`
 	Proxy        *ebpf.MapSpec `ebpf:"proxy"`
 	Routed       *ebpf.MapSpec `ebpf:"routed"`
+	Routers      *ebpf.MapSpec `ebpf:"routers"`
 	Shares       *ebpf.MapSpec `ebpf:"shares"`
 	Sockets      *ebpf.MapSpec `ebpf:"sockets"`
 	TunnelMtu    *ebpf.MapSpec `ebpf:"tunnel_mtu"`
@@ -588,6 +590,7 @@ type probeMaps struct {
 	Policy       *ebpf.Map `ebpf:"policy"`
 	Proxy        *ebpf.Map `ebpf:"proxy"`
 	Routed       *ebpf.Map `ebpf:"routed"`
+	Routers      *ebpf.Map `ebpf:"routers"`
 	Shares       *ebpf.Map `ebpf:"shares"`
 	Sockets      *ebpf.Map `ebpf:"sockets"`
 	TunnelMtu    *ebpf.Map `ebpf:"tunnel_mtu"`
@@ -626,6 +629,7 @@ func (m *probeMaps) Close() error {
 		m.Policy,
 		m.Proxy,
 		m.Routed,
+		m.Routers,
 		m.Shares,
 		m.Sockets,
 		m.TunnelMtu,

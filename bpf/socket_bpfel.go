@@ -611,6 +611,7 @@ const (
 	socketMapPolicy               = "policy"
 	socketMapProxy                = "proxy"
 	socketMapRouted               = "routed"
+	socketMapRouters              = "routers"
 	socketMapServiceConfig        = "service_config"
 	socketMapSets                 = "sets"
 	socketMapShares               = "shares"
@@ -734,6 +735,7 @@ type socketMapSpecs struct {
 	Policy        *ebpf.MapSpec `ebpf:"policy"`
 	Proxy         *ebpf.MapSpec `ebpf:"proxy"`
 	Routed        *ebpf.MapSpec `ebpf:"routed"`
+	Routers       *ebpf.MapSpec `ebpf:"routers"`
 	ServiceConfig *ebpf.MapSpec `ebpf:"service_config"`
 	Sets          *ebpf.MapSpec `ebpf:"sets"`
 	Shares        *ebpf.MapSpec `ebpf:"shares"`
@@ -817,6 +819,7 @@ type socketMaps struct {
 	Policy        *ebpf.Map `ebpf:"policy"`
 	Proxy         *ebpf.Map `ebpf:"proxy"`
 	Routed        *ebpf.Map `ebpf:"routed"`
+	Routers       *ebpf.Map `ebpf:"routers"`
 	ServiceConfig *ebpf.Map `ebpf:"service_config"`
 	Sets          *ebpf.Map `ebpf:"sets"`
 	Shares        *ebpf.Map `ebpf:"shares"`
@@ -874,6 +877,7 @@ func (m *socketMaps) Close() error {
 		m.Policy,
 		m.Proxy,
 		m.Routed,
+		m.Routers,
 		m.ServiceConfig,
 		m.Sets,
 		m.Shares,

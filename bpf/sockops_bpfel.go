@@ -549,6 +549,7 @@ const (
 	sockopsMapPrograms       = "programs"
 	sockopsMapProxy          = "proxy"
 	sockopsMapRouted         = "routed"
+	sockopsMapRouters        = "routers"
 	sockopsMapScanned        = "scanned"
 	sockopsMapShares         = "shares"
 	sockopsMapSockets        = "sockets"
@@ -650,6 +651,7 @@ type sockopsMapSpecs struct {
 	Programs     *ebpf.MapSpec `ebpf:"programs"`
 	Proxy        *ebpf.MapSpec `ebpf:"proxy"`
 	Routed       *ebpf.MapSpec `ebpf:"routed"`
+	Routers      *ebpf.MapSpec `ebpf:"routers"`
 	Scanned      *ebpf.MapSpec `ebpf:"scanned"`
 	Shares       *ebpf.MapSpec `ebpf:"shares"`
 	Sockets      *ebpf.MapSpec `ebpf:"sockets"`
@@ -723,6 +725,7 @@ type sockopsMaps struct {
 	Programs     *ebpf.Map `ebpf:"programs"`
 	Proxy        *ebpf.Map `ebpf:"proxy"`
 	Routed       *ebpf.Map `ebpf:"routed"`
+	Routers      *ebpf.Map `ebpf:"routers"`
 	Scanned      *ebpf.Map `ebpf:"scanned"`
 	Shares       *ebpf.Map `ebpf:"shares"`
 	Sockets      *ebpf.Map `ebpf:"sockets"`
@@ -771,6 +774,7 @@ func (m *sockopsMaps) Close() error {
 		m.Programs,
 		m.Proxy,
 		m.Routed,
+		m.Routers,
 		m.Scanned,
 		m.Shares,
 		m.Sockets,

@@ -21,6 +21,7 @@
 #include "parse/parse.h"
 #include "uplink/scout.h"
 #include "tunnel/seal.h"
+#include "uplink/stacked.h"
 #include "uplink/unserved.h"
 
 static __always_inline enum parsed parse_ethernet(struct __sk_buff *skb, struct packet *p)
@@ -206,6 +207,7 @@ SEC("tc") enum result uplink_in(struct __sk_buff *skb)
 	enum parsed parsed;
 	enum result result;
 
+	forget_leaving(skb);
 	if (comes_again(skb))
 		return enter_again(skb);
 	if (slaves)
@@ -262,7 +264,7 @@ static __always_inline enum result send_hinted(struct __sk_buff *skb, const stru
 						TC_ACT_UNSPEC;
 }
 
-SEC("tc") enum result uplink_out(struct __sk_buff *skb)
+static __always_inline enum result leave_ethernet(struct __sk_buff *skb)
 {
 	struct packet p = { .direction = DIR_INGRESS, .ifindex = skb->ifindex };
 	enum result result;
@@ -299,6 +301,11 @@ SEC("tc") enum result uplink_out(struct __sk_buff *skb)
 	return result == TC_ACT_UNSPEC ? then_seal(skb, &p, send_hinted(skb, &p, ttl)) : result;
 }
 
+SEC("tc") enum result uplink_out(struct __sk_buff *skb)
+{
+	return has_left_above(skb) ? TC_ACT_UNSPEC : note_leaving(skb, leave_ethernet(skb));
+}
+
 /*
  * Reports whether p, from parse_any(), belongs to a flow at an interface for clients of services.
  * For an ICMP error, it reads the quoted packet.
@@ -329,9 +336,7 @@ static __noinline void mark_native(struct __sk_buff *skb, const struct packet *p
 		ipcache_peer(&p->dst, p->ethertype, &ifindex);
 	if (!t || (t->flags && !ifindex))
 		return;
-	machine = machine_at(t->ipv4);
-	if (!t->ipv4)
-		__builtin_memcpy(machine.b, t->ipv6, 16);
+	machine = machine_with(t);
 	if (hop_back(skb, &machine, TRIES_MANY, false))
 		set_mark(skb, ifindex ? MARK_ADMITTED : MARK_BY_HOST);
 }
@@ -342,6 +347,7 @@ SEC("tc") enum result link_in(struct __sk_buff *skb)
 	enum result result = TC_ACT_UNSPEC;
 	enum parsed parsed;
 
+	forget_leaving(skb);
 	if (comes_again(skb))
 		return enter_again(skb);
 	if (slaves)
@@ -369,7 +375,7 @@ SEC("tc") enum result link_in(struct __sk_buff *skb)
 	return result == TC_ACT_UNSPEC ? guard_host(skb, &p, parsed, DIR_INGRESS) : result;
 }
 
-SEC("tc") enum result link_out(struct __sk_buff *skb)
+static __always_inline enum result leave_link(struct __sk_buff *skb)
 {
 	struct packet p = {};
 	enum parsed parsed;
@@ -394,6 +400,11 @@ SEC("tc") enum result link_out(struct __sk_buff *skb)
 		result = may_translate(skb, &p, parsed) ? leave(skb, &p) :
 							  leave_unchanged(skb, &p, false);
 	return result == TC_ACT_UNSPEC ? then_seal(skb, &p, send_hinted(skb, &p, ttl)) : result;
+}
+
+SEC("tc") enum result link_out(struct __sk_buff *skb)
+{
+	return has_left_above(skb) ? TC_ACT_UNSPEC : note_leaving(skb, leave_link(skb));
 }
 
 char LICENSE[] SEC("license") = "Dual BSD/GPL";

@@ -739,6 +739,7 @@ const (
 	uplinkMapRefusals       = "refusals"
 	uplinkMapRightWays      = "right_ways"
 	uplinkMapRouted         = "routed"
+	uplinkMapRouters        = "routers"
 	uplinkMapScratch        = "scratch"
 	uplinkMapSealedFlows    = "sealed_flows"
 	uplinkMapSealedSockets  = "sealed_sockets"
@@ -878,6 +879,7 @@ type uplinkMapSpecs struct {
 	Refusals      *ebpf.MapSpec `ebpf:"refusals"`
 	RightWays     *ebpf.MapSpec `ebpf:"right_ways"`
 	Routed        *ebpf.MapSpec `ebpf:"routed"`
+	Routers       *ebpf.MapSpec `ebpf:"routers"`
 	Scratch       *ebpf.MapSpec `ebpf:"scratch"`
 	SealedFlows   *ebpf.MapSpec `ebpf:"sealed_flows"`
 	SealedSockets *ebpf.MapSpec `ebpf:"sealed_sockets"`
@@ -987,6 +989,7 @@ type uplinkMaps struct {
 	Refusals      *ebpf.Map `ebpf:"refusals"`
 	RightWays     *ebpf.Map `ebpf:"right_ways"`
 	Routed        *ebpf.Map `ebpf:"routed"`
+	Routers       *ebpf.Map `ebpf:"routers"`
 	Scratch       *ebpf.Map `ebpf:"scratch"`
 	SealedFlows   *ebpf.Map `ebpf:"sealed_flows"`
 	SealedSockets *ebpf.Map `ebpf:"sealed_sockets"`
@@ -1065,6 +1068,7 @@ func (m *uplinkMaps) Close() error {
 		m.Refusals,
 		m.RightWays,
 		m.Routed,
+		m.Routers,
 		m.Scratch,
 		m.SealedFlows,
 		m.SealedSockets,

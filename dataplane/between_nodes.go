@@ -2,6 +2,7 @@ package dataplane
 
 import (
 	"context"
+	"sync"
 
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/bpf/datapath"
@@ -26,6 +27,18 @@ func (d *Dataplane) EnsureOverlay(ctx context.Context, o Overlay) (changed []dat
 // there get no hint, and pass for the node.
 func (d *Dataplane) AttachAtNewAddresses(ctx context.Context) error {
 	return d.uplinks.AttachAtNewAddresses(ctx)
+}
+
+// startChallenger starts the part that finds the MAC addresses of routers. stop waits for its end.
+func (d *Dataplane) startChallenger(ctx context.Context) (challenger *overlay.Challenger, stop func()) {
+	ctx, cancel := context.WithCancel(ctx)
+	challenger = overlay.NewChallenger(d.node)
+	var running sync.WaitGroup
+	running.Go(func() { challenger.Run(ctx) })
+	return challenger, func() {
+		cancel()
+		running.Wait()
+	}
 }
 
 // Routed returns the map that has an address of the node for each routed container.

@@ -41,6 +41,8 @@ func (d *Dataplane) Events(ctx context.Context, fn func(datapath.Event) error) e
 	defer r.Close()
 	// Close interrupts a blocked read. SetDeadline cannot do that: it would wait for the read.
 	defer context.AfterFunc(ctx, func() { _ = r.Close() })()
+	challenger, stop := d.startChallenger(ctx)
+	defer stop()
 	pause := time.NewTimer(eventPause)
 	defer pause.Stop()
 	var record ringbuf.Record
@@ -55,6 +57,9 @@ func (d *Dataplane) Events(ctx context.Context, fn func(datapath.Event) error) e
 		e, err := decodeEvent(record.RawSample)
 		if err != nil {
 			return err
+		}
+		if e.Reason == abi.TunnelSource {
+			challenger.Refused(e.Src)
 		}
 		if !d.interfaces.IsReversedFlow(&e) {
 			if err := fn(e); err != nil {

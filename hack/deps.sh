@@ -154,6 +154,7 @@ for group in "$@"; do
 		want /usr/include/google/protobuf/descriptor.proto libprotobuf-dev
 		want git git
 		;;
+	networkd) want networkctl systemd ;;
 	browser) want chromium chromium ;;
 	node)
 		want node nodejs

@@ -16,9 +16,6 @@ var (
 	ErrNoInterface = errors.New("no such interface")
 )
 
-// NativeRouteProtocol is the protocol (ip-route(8)) of the routes to other nodes of this segment. It marks them as varve's.
-const NativeRouteProtocol = 'v'
-
 // HostIndex is the interface number under which the programs find the policy of the node
 // itself. It is that of the loopback.
 const HostIndex = 1

@@ -5,8 +5,10 @@ package cluster
 import (
 	"context"
 	"fmt"
+	"net"
 	"net/netip"
 	"os"
+	"syscall"
 	"testing"
 	"time"
 
@@ -61,4 +63,43 @@ func TestBondAndVLANWithHardenedJIT(t *testing.T) {
 	works("with native routing")
 	w.Must(n1.Plug(false))
 	works("over the bond's other link")
+}
+
+func TestBondBelowAMacvlan(t *testing.T) {
+	stack{
+		"link add bond0 up type bond mode active-backup miimon 100", "link set eth0 down", "link set eth0 master bond0",
+		"link add top link bond0 type macvlan mode bridge",
+	}.check(newTestCluster(t))
+}
+
+// A policy for nodes holds at the ports of a VRF, and not for what the host sends to itself there.
+func TestVRF(t *testing.T) {
+	w := newTestCluster(t)
+	n1, outside := w.machine("n1"), w.NewHost("outside")
+	own, other := netip.MustParseAddr("172.16.0.1"), netip.MustParseAddr("172.16.0.2")
+	w.Wire(n1.NS, "eth1", outside, "eth0")
+	w.IPBatch(n1.NS, "link add red up type vrf table 10", "link set eth1 up master red", "address add 172.16.0.1/24 dev eth1")
+	w.IPBatch(outside, "link set eth0 up", "address add 172.16.0.2/24 dev eth0")
+	w.Sh(n1.NS, "echo 1 >/proc/sys/net/ipv4/tcp_l3mdev_accept")
+	for _, port := range []uint16{80, 81} {
+		w.EchoTCP(n1.NS, port, netip.IPv4Unspecified())
+	}
+	w.Start(n1, "--bpf-lb-sock=false")
+	w.Apply(n1, "policy", `{apiVersion: cilium.io/v2, kind: CiliumClusterwideNetworkPolicy, metadata: {name: nodes},
+ spec: {nodeSelector: {}, ingress: [{fromCIDR: [`+other.String()+`/32], toPorts: [{ports: [{port: "81", protocol: TCP}]}]}]}}`)
+
+	w.Eventually("the open port", func(context.Context) error { return outside.ExchangeTCP(netip.AddrPortFrom(own, 81), 10*time.Second) })
+	if outside.ExchangeTCP(netip.AddrPortFrom(own, 80), 3*time.Second) == nil {
+		t.Error("the policy does not hold in the VRF")
+	}
+	inVRF := net.Dialer{Timeout: 10 * time.Second, Control: func(_, _ string, c syscall.RawConn) error {
+		return c.Control(func(fd uintptr) { w.Must(syscall.BindToDevice(int(fd), "red")) })
+	}}
+	w.Must(n1.NS.Do(func() error {
+		conn, err := inVRF.Dial("tcp", netip.AddrPortFrom(own, 80).String())
+		if err != nil {
+			return fmt.Errorf("the host to itself: %w", err)
+		}
+		return conn.Close()
+	}))
 }

@@ -85,8 +85,8 @@ var jobs = []job{
 	{
 		// The other tests of IPsec take half an hour: make test-ipsec. By a real clock, an agent needs more than a
 		// minute to start beside another one.
-		pkg: "test/cluster", run: "TestIPsecBriefly|TestIPVLAN|TestWithoutNetfilter|TestBondAndVLAN", quick: "TestIPsecBriefly",
-		guest:  "TestIPsec|TestIPVLAN|TestWithoutNetfilter|TestBondAndVLAN",
+		pkg: "test/cluster", run: "TestIPsecBriefly|TestIPVLAN|TestWithoutNetfilter|TestBond|TestVRF", quick: "TestIPsecBriefly",
+		guest:  "TestIPsec|TestIPVLAN|TestWithoutNetfilter|TestBond|TestVRF",
 		binary: true, release: true, icount: true,
 	},
 	{

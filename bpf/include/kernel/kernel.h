@@ -173,6 +173,11 @@ struct bpf_sock {
 	__u32 state;
 };
 
+struct bpf_tcp_sock {
+	__u32 unused_0[5];
+	__u32 snd_nxt; /* the next sequence number that it will send */
+};
+
 /* An event of a TCP socket. */
 struct bpf_sock_ops {
 	__u32 op; /* enum sock_ops_event */
@@ -232,6 +237,7 @@ struct bpf_sk_lookup {
 
 /* The key of a socket look-up. The given size says which of the two members is used. */
 enum { /* values of bpf_sock.state */
+	SOCKET_SYN_SENT = 2,
 	SOCKET_TIME_WAIT = 6,
 	SOCKET_LISTEN = 10,
 };
@@ -306,6 +312,7 @@ HELPER(85, struct bpf_sock *, bpf_sk_lookup_udp, struct __sk_buff *skb,
        struct bpf_sock_tuple *tuple, __u32 size, __u64 netns, __u64 flags);
 HELPER(86, long, bpf_sk_release, struct bpf_sock *sk);
 HELPER(95, struct bpf_sock *, bpf_sk_fullsock, struct bpf_sock *sk);
+HELPER(96, struct bpf_tcp_sock *, bpf_tcp_sock, struct bpf_sock *sk);
 HELPER(99, struct bpf_sock *, bpf_skc_lookup_tcp, struct __sk_buff *skb,
        struct bpf_sock_tuple *tuple, __u32 size, __u64 netns, __u64 flags);
 HELPER(107, void *, bpf_sk_storage_get, void *map, void *sk, void *value, __u64 flags);

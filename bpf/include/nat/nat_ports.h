@@ -239,6 +239,8 @@ __noinline bool nat_source(struct __sk_buff *skb, const struct packet *p, struct
 
 		if (!port)
 			break;
+		if (i && port == bpf_htons(PORT_OF_AZURE))
+			continue;
 		if (((!i && (how & PORT_OWN)) ||
 		     !host_socket(skb, p, &p->dst, node, (__u32)p->dst_port << 16 | port)) &&
 		    nat_take_port(p, ct, port, i >= NAT_TRIES / 2))

@@ -65,6 +65,9 @@ enum {
 
 #define ICMP_FRAGMENTATION_NEEDED 4 /* a code of ICMP_UNREACHABLE */
 
+/* Azure keeps this UDP source port for its hosts, and drops the packets of others. */
+#define PORT_OF_AZURE 65330
+
 #define PACKET_OTHERHOST 3 /* packet type: not addressed to this interface */
 #define VLAN_ID 0xfff	   /* the VLAN in a tag; 0: the tag has only a priority */
 

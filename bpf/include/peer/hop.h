@@ -50,6 +50,21 @@ struct {
 	__type(value, struct hop);
 } hops SEC(".maps");
 
+struct router_key {
+	__u32 ifindex; /* where the packets arrive */
+	__be32 via;    /* as in struct hop */
+	__u8 mac[6];
+	__u16 pad;
+};
+
+/* Further MAC addresses from which next hops send. router.h learns them. */
+struct {
+	__uint(type, BPF_MAP_TYPE_LRU_HASH);
+	__uint(max_entries, 4096);
+	__uint(key_size, sizeof(struct router_key));
+	__type(value, __u8);
+} routers SEC(".maps");
+
 /* Returns an address in the family of like that only a default route leads to: 0.0.0.2 or ::2. */
 static __always_inline union addr far_away(const union addr *like)
 {
@@ -168,6 +183,30 @@ static __always_inline bool is_arrival(const struct __sk_buff *skb, const struct
 	return !hop->err && (void *)(eth + 1) <= packet_end(skb) && mac_equal(eth->src, hop->dmac);
 }
 
+/* Fills the key that says that skb has come from a hop. It returns false if there is none. */
+static __always_inline bool router_key_of(struct router_key *key, const struct __sk_buff *skb,
+					  const struct hop *hop)
+{
+	const struct ethernet *eth = packet_start(skb);
+
+	if (!has_route(hop->err) || (void *)(eth + 1) > packet_end(skb))
+		return false;
+	*key = (struct router_key){ .ifindex = skb->ifindex, .via = hop->via };
+	__builtin_memcpy(key->mac, eth->src, 6);
+	return true;
+}
+
+/* Gives a hop the MAC address of skb, if it is known to send from that one too. */
+static __noinline void try_other_mac(struct __sk_buff *skb, struct hop *hop)
+{
+	struct router_key key;
+
+	if (router_key_of(&key, skb, hop) && bpf_map_lookup_elem(&routers, &key)) {
+		hop->err = 0;
+		__builtin_memcpy(hop->dmac, key.mac, 6);
+	}
+}
+
 /*
  * Makes the try i of hop_back(), and reports whether it is the last. Its source is in 0.0.0.0/8 or
  * ::/32, which nobody uses. The first few are the same each time, so that their answer is too.
@@ -181,6 +220,8 @@ __noinline bool hop_try(struct __sk_buff *skb, struct hop *hop, __u32 i, bool by
 		i += hop->jiffy * TRIES_MANY;
 	hop->flow.from.w[is_mapped(&hop->to) ? 3 : 1] = bpf_htonl(i & 0xffffff);
 	hop_find(skb, hop);
+	if (!i && by_mac && !is_arrival(skb, hop, true))
+		try_other_mac(skb, hop);
 	return !has_route(hop->err) || is_arrival(skb, hop, by_mac);
 }
 

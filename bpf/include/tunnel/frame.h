@@ -21,6 +21,7 @@
 #include "nat/too_long.h"
 
 #define FRAME_VXLAN bpf_htonl(0x08000000) /* the header contains a VNI */
+#define FRAME_PORT_MIN 49152		  /* RFC 7348, section 5 */
 #define ECN_MASK 3
 #define ECN_ECT0 2
 #define ECN_CE 3
@@ -104,8 +105,9 @@ static __always_inline bool hop_fits(const struct hop *hop, struct __sk_buff *sk
 static __always_inline struct ports frame_ports(const struct packet *p, __be16 port)
 {
 	__u32 hash = (p->src.w[3] ^ p->dst.w[3] ^ p->src_port ^ (__u32)p->dst_port << 16) * GOLDEN;
+	const __u32 ports = PORT_OF_AZURE - FRAME_PORT_MIN;
 
-	return (struct ports){ bpf_htons(0xc000 | hash >> 18), port };
+	return (struct ports){ bpf_htons(FRAME_PORT_MIN + ((hash >> 16) * ports >> 16)), port };
 }
 
 /*

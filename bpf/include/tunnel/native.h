@@ -3,18 +3,28 @@
  * Packets from other nodes' containers that do not pass the tunnel's device. They arrive at
  * the interfaces to the outside, directly or in a frame that the programs read. The source
  * MAC address shows who sent a packet. It must be that of a next hop to the node to which
- * the source address belongs: the node itself or, in another segment, a router.
+ * the source address belongs: the node itself or, in another segment, a router. A hop can
+ * have several: see peer/router.h.
  */
 #pragma once
 
+#include "peer/router.h"
 #include "tunnel/tunnel.h"
 
-static __always_inline bool came_from_node(struct __sk_buff *skb, const struct tunnel *t)
+/* Returns the address by which the host's routes reach the node of t. */
+static __always_inline union addr machine_with(const struct tunnel *t)
 {
 	union addr machine = machine_at(t->ipv4);
 
 	if (!t->ipv4)
 		__builtin_memcpy(machine.b, t->ipv6, 16);
+	return machine;
+}
+
+static __always_inline bool came_from_node(struct __sk_buff *skb, const struct tunnel *t)
+{
+	union addr machine = machine_with(t);
+
 	return hop_back(skb, &machine, TRIES_MANY, true) || (t->ipv4 && from_backup(skb, t->ipv4));
 }
 
@@ -51,6 +61,11 @@ __noinline enum result enter_first(struct __sk_buff *skb, struct packet *p, enum
 	if (!from || (from->flags & TUNNEL_HERE))
 		return TC_ACT_UNSPEC;
 	if (from->flags & TUNNEL_NODE) {
+		if (p->tcp & (CT_TCP_SYN | CT_TCP_RST)) {
+			union addr machine = machine_with(from);
+
+			learn_router(skb, p, &machine);
+		}
 		here = tunnel_find(&p->dst);
 		if (!here || here->flags != TUNNEL_HERE)
 			return TC_ACT_UNSPEC; /* a packet between the nodes themselves */

@@ -3,7 +3,6 @@ package hostnet
 import (
 	"context"
 	"fmt"
-	"math"
 	"regexp"
 	"slices"
 	"strings"
@@ -15,6 +14,7 @@ import (
 	"github.com/varve-net/varve/dataplane/internal/kernel"
 	"github.com/varve-net/varve/dataplane/internal/netspace"
 	"github.com/varve-net/varve/dataplane/netfilter"
+	"github.com/varve-net/varve/internal/x/iproute"
 	"github.com/varve-net/varve/internal/x/netdump"
 )
 
@@ -55,9 +55,9 @@ func LeftRoutes(
 			return nil, fmt.Errorf("routes: %w", err)
 		}
 		for _, r := range routes {
-			isUnreachable := r.Type == unix.RTN_UNREACHABLE && r.Priority == math.MaxInt32
 			toProxy := r.Type == unix.RTN_LOCAL && r.Table == abi.ProxyTable
-			if r.Protocol == unix.RTPROT_STATIC && (toProxy || isUnreachable) { // Cilium's route to its proxy has another protocol
+			isOwn := r.Priority == proxyMetric || r.Protocol == unix.RTPROT_STATIC // Cilium's route to its proxy has neither
+			if (toProxy && isOwn) || iproute.IsUnreachable(r) {
 				found = append(found, kernel.Leftover{
 					Kind:   "route",
 					Name:   fmt.Sprintf("%s table %d", r.Dst, r.Table),

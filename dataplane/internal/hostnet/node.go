@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math"
 	"net/netip"
 	"slices"
 	"sync"
@@ -18,6 +17,7 @@ import (
 	"github.com/varve-net/varve/dataplane/internal/kernel"
 	"github.com/varve-net/varve/dataplane/internal/netspace"
 	"github.com/varve-net/varve/dataplane/netfilter"
+	"github.com/varve-net/varve/internal/x/iproute"
 )
 
 // Config holds the settings of a Host.
@@ -127,7 +127,7 @@ func setupNode(ctx context.Context, node *netspace.Namespace, s Spec, settings [
 			return fmt.Errorf("node: gateway %s on loopback: %w", g, err)
 		}
 	}
-	routes := netspace.RouteWriter{Node: node}
+	routes := netspace.RouteWriter{Node: node, IsOwn: iproute.IsUnreachable}
 	for _, r := range s.Ranges {
 		if r.Addr().Is6() && noIPv6 != nil {
 			continue
@@ -173,7 +173,9 @@ func (host *Host) removeOldRanges(s Spec) error {
 		if slices.Contains(s.Ranges, r) {
 			continue
 		}
-		if err := host.node.Handle.RouteDel(unreachable(r)); err != nil && !errors.Is(err, unix.ESRCH) && !lacksIPv6(err) {
+		route := unreachable(r)
+		route.Protocol = unix.RTPROT_UNSPEC // any
+		if err := host.node.Handle.RouteDel(route); err != nil && !errors.Is(err, unix.ESRCH) && !lacksIPv6(err) {
 			return fmt.Errorf("node: earlier range %s: %w", r, err)
 		}
 	}
@@ -190,7 +192,7 @@ func lacksIPv6(err error) bool {
 func unreachable(r netip.Prefix) *netlink.Route {
 	return &netlink.Route{
 		Dst:  netspace.IPNet(r),
-		Type: unix.RTN_UNREACHABLE, Priority: math.MaxInt32, Protocol: unix.RTPROT_STATIC,
+		Type: unix.RTN_UNREACHABLE, Priority: iproute.UnreachableMetric, Protocol: iproute.Protocol,
 	}
 }
 

@@ -11,6 +11,7 @@ import (
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/bpf/datapath"
 	"github.com/varve-net/varve/dataplane/internal/netspace"
+	"github.com/varve-net/varve/internal/x/iproute"
 )
 
 // proxySysctls are settings with which the node accepts packets for the proxy that are
@@ -46,6 +47,9 @@ func proxyFamilies(s Spec) (families []int) {
 	return families
 }
 
+// proxyMetric tells the route to the proxy from Cilium's, which is in the same table.
+const proxyMetric = 'v'
+
 // ProxyRoute treats every address as one of the node.
 func ProxyRoute(lo netlink.Link, family int) *netlink.Route {
 	all := &net.IPNet{IP: net.IPv4zero.To4(), Mask: net.CIDRMask(0, 32)}
@@ -54,13 +58,13 @@ func ProxyRoute(lo netlink.Link, family int) *netlink.Route {
 	}
 	return &netlink.Route{
 		LinkIndex: lo.Attrs().Index, Table: abi.ProxyTable, Type: unix.RTN_LOCAL, Scope: netlink.SCOPE_HOST,
-		Dst: all, Protocol: unix.RTPROT_STATIC,
+		Dst: all, Protocol: iproute.Protocol, Priority: proxyMetric,
 	}
 }
 
 // setupProxy makes the node deliver packets with the proxy's mark to the proxy.
 func setupProxy(ctx context.Context, node *netspace.Namespace, lo netlink.Link, s Spec) error {
-	routes := netspace.RouteWriter{Node: node} // Cilium has the same route in the same table
+	routes := netspace.RouteWriter{Node: node}
 	for _, family := range proxyFamilies(s) {
 		if _, err := routes.Put(ctx, ProxyRoute(lo, family)); err != nil {
 			return fmt.Errorf("node: route to the DNS proxy: %w", err)

@@ -31,10 +31,17 @@ func (t *Tunnel) explainPort(err error, o Spec) error {
 	return explainPortConflict(err, t.node.Handle, datapath.OverlayDevice, int(o.Port))
 }
 
+// The source ports of the tunnel, as in frame_ports of bpf/include/tunnel/frame.h. Azure drops UDP from the next port.
+const (
+	firstSourcePort = 49152
+	lastSourcePort  = 65329
+)
+
 func (t *Tunnel) makeOverlay(o Spec, mtu int) (netlink.Link, error) {
 	attrs := netlink.NewLinkAttrs()
 	attrs.Name, attrs.MTU, attrs.HardwareAddr, attrs.Group = datapath.OverlayDevice, mtu, abi.OverlayMAC[:], t.node.Owner.Group
-	err := t.node.Handle.LinkAdd(&netlink.Vxlan{LinkAttrs: attrs, FlowBased: true, Port: int(o.Port)})
+	device := &netlink.Vxlan{LinkAttrs: attrs, FlowBased: true, Port: int(o.Port), PortLow: firstSourcePort, PortHigh: lastSourcePort}
+	err := t.node.Handle.LinkAdd(device)
 	if err != nil {
 		return nil, fmt.Errorf("interface %s: create: %w", datapath.OverlayDevice, t.explainPort(err, o))
 	}

@@ -57,6 +57,8 @@ type wanted struct {
 	exists bool
 }
 
+func (w wanted) isDirect() bool { return w.hop != hop{} }
+
 // peersOf returns o.Nodes, or else the lists of o as nodes.
 func (t *Tunnel) peersOf(o *Spec) *datapath.Peers {
 	if o.Nodes != nil {

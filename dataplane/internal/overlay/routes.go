@@ -19,6 +19,7 @@ import (
 	"github.com/varve-net/varve/dataplane/internal/kernel"
 	"github.com/varve-net/varve/dataplane/internal/netspace"
 	"github.com/varve-net/varve/fsm/rowvisits"
+	"github.com/varve-net/varve/internal/x/iproute"
 )
 
 // overlayHop is the next hop of every route into the tunnel. So the host needs only one
@@ -33,42 +34,57 @@ func (t *Tunnel) routeOverlay(ctx context.Context, index int, o Spec) (changed [
 		return nil, fmt.Errorf("routes between nodes: %w", err)
 	}
 	rowvisits.Add(len(have))
-	missing := map[netip.Prefix]netip.Addr{}
+	missing := map[netip.Prefix]*netlink.Route{}
 	for to, h := range t.plan.want {
-		if source := o.sourceFor(to); source.IsValid() && h == (hop{}) {
-			missing[to] = source
+		if route := o.tunnelRoute(index, to, wanted{h, true}); route != nil {
+			missing[to] = route
 		}
-	}
-	note := func(r netip.Prefix, what string) {
-		changed = append(changed, datapath.Drift{Kind: datapath.DriftRoute, Object: "range " + r.String(), What: what})
 	}
 	for _, r := range have {
 		if r.Dst == nil || r.Type != unix.RTN_UNICAST || r.Protocol != unix.RTPROT_STATIC {
 			continue
 		}
 		to := netspace.PrefixOf(r.Dst)
-		if source, ok := missing[to]; ok && netspace.AddrOf(r.Src) == source && r.Gw.Equal(overlayHop[to.Addr().Is4()]) {
+		want := missing[to]
+		switch {
+		case want != nil && isSameRoute(&r, want):
 			delete(missing, to)
-		} else if !ok {
+		case o.tunnelRoute(index, to, t.plan.routeTo(to)) == nil || isBackup(&r) != t.plan.routeTo(to).isDirect():
 			if err := t.node.Handle.RouteDel(&r); err != nil && !errors.Is(err, unix.ESRCH) {
 				return changed, fmt.Errorf("range %s: remove route: %w", to, err)
 			}
-			note(to, needlessRoute)
+			changed = append(changed, datapath.Drift{Kind: datapath.DriftRoute, Object: "range " + to.String(), What: needlessRoute})
 		}
 	}
-	var routes []*netlink.Route
-	for to, source := range missing {
-		routes = append(routes, tunnelRoute(index, to, source))
-	}
-	added, err := t.addRoutes(ctx, routes)
+	added, err := t.addRoutes(ctx, slices.Collect(maps.Values(missing)))
 	return append(changed, added...), err
 }
 
-func tunnelRoute(device int, to netip.Prefix, source netip.Addr) *netlink.Route {
-	return &netlink.Route{
+// backupMetric is that of the route through the tunnel to a range that has a direct route. Linux removes the direct route
+// when its interface loses its link or its address. The packets then take the tunnel, until an agent adds that route again.
+const backupMetric = iproute.UnreachableMetric - 1
+
+func isBackup(r *netlink.Route) bool { return r.Priority == backupMetric }
+
+func isSameRoute(have, want *netlink.Route) bool {
+	sameHop := have.LinkIndex == want.LinkIndex && have.Gw.Equal(want.Gw)
+	return sameHop && netspace.AddrOf(have.Src) == netspace.AddrOf(want.Src) && isBackup(have) == isBackup(want)
+}
+
+// tunnelRoute returns the route to a range through the device, or nil if it gets none.
+func (o *Spec) tunnelRoute(device int, to netip.Prefix, w wanted) *netlink.Route {
+	source := o.sourceFor(to)
+	if !w.exists || !source.IsValid() {
+		return nil
+	}
+	route := &netlink.Route{
 		LinkIndex: device, Dst: netspace.IPNet(to),
 		Gw: overlayHop[to.Addr().Is4()], Flags: int(netlink.FLAG_ONLINK), Src: source.AsSlice(), Protocol: unix.RTPROT_STATIC,
 	}
+	if w.isDirect() {
+		route.Priority = backupMetric
+	}
+	return route
 }
 
 // sourceFor returns the source address of the route to a range; zero if the range gets no route.
@@ -79,34 +95,38 @@ func (o *Spec) sourceFor(r netip.Prefix) netip.Addr {
 	return o.Gateway4
 }
 
+// directRoute has the form that [iproute.IsNative] knows.
 func directRoute(to netip.Prefix, h hop) *netlink.Route {
-	return &netlink.Route{LinkIndex: h.link, Dst: netspace.IPNet(to), Gw: h.via.AsSlice(), Protocol: datapath.NativeRouteProtocol}
+	return &netlink.Route{
+		LinkIndex: h.link, Dst: netspace.IPNet(to), Gw: h.via.AsSlice(), Flags: int(netlink.FLAG_ONLINK), Protocol: iproute.Protocol,
+	}
 }
 
-// route returns nil if a range gets no route.
-func (o *Spec) route(device int, to netip.Prefix, w wanted) *netlink.Route {
-	switch {
-	case w.hop != (hop{}):
-		return directRoute(to, w.hop)
-	case w.exists && o.sourceFor(to).IsValid():
-		return tunnelRoute(device, to, o.sourceFor(to))
+// routes returns the route that the packets to a range take, and its backup. Each may be nil.
+func (o *Spec) routes(device int, to netip.Prefix, w wanted) [2]*netlink.Route {
+	if w.isDirect() {
+		return [2]*netlink.Route{directRoute(to, w.hop), o.tunnelRoute(device, to, w)}
 	}
-	return nil
+	return [2]*netlink.Route{o.tunnelRoute(device, to, w)}
 }
 
 // expectRoutes makes sure that the kernel's messages about adding wanted routes, and removing others, cause no comparison.
 func (t *Tunnel) expectRoutes(device int, o Spec) {
 	expected := func(r *netlink.RouteUpdate) bool {
-		isOurs := (r.LinkIndex == device && r.Protocol == unix.RTPROT_STATIC) || r.Protocol == datapath.NativeRouteProtocol
+		isOurs := (r.LinkIndex == device && r.Protocol == unix.RTPROT_STATIC) || iproute.IsNative(r.Route)
 		if !isOurs || r.Table != unix.RT_TABLE_MAIN || r.Dst == nil {
 			return false
 		}
 		to := netspace.PrefixOf(r.Dst)
-		want := o.route(device, to, t.plan.routeTo(to))
+		routes := o.routes(device, to, t.plan.routeTo(to))
+		want := routes[0]
+		if isBackup(&r.Route) {
+			want = routes[1]
+		}
 		if r.Type == unix.RTM_DELROUTE || want == nil {
 			return r.Type == unix.RTM_DELROUTE && want == nil
 		}
-		return r.LinkIndex == want.LinkIndex && r.Gw.Equal(want.Gw) && netspace.AddrOf(r.Src) == netspace.AddrOf(want.Src)
+		return isSameRoute(&r.Route, want)
 	}
 	t.node.Changes.Expected.Store(&expected)
 }
@@ -118,20 +138,24 @@ func (t *Tunnel) changeRoutes(ctx context.Context, device int, o Spec) (changed 
 	hops, remove := map[hop]bool{}, nativeRouteRemover(ctx, t.node.Namespace)
 	for to, was := range t.plan.unwritten {
 		is := t.plan.routeTo(to)
-		old, route := o.route(device, to, was), o.route(device, to, is)
-		if is.hop != (hop{}) {
+		if is.isDirect() {
 			hops[is.hop], t.noDirectRoutes = true, false
 		}
-		if route != nil && was != is {
-			routes = append(routes, route) // it replaces the old one
+		old := o.routes(device, to, was)
+		for i, route := range o.routes(device, to, is) {
+			if route != nil && was != is {
+				routes = append(routes, route) // it replaces the old one
+			}
+			if route != nil || old[i] == nil {
+				continue
+			}
+			if err := remove(old[i]); err != nil {
+				return changed, fmt.Errorf("range %s: remove route: %w", to, err)
+			}
+			if !isBackup(old[i]) {
+				changed = append(changed, datapath.Drift{Kind: datapath.DriftRoute, Object: "range " + to.String(), What: needlessRoute})
+			}
 		}
-		if route != nil || old == nil {
-			continue
-		}
-		if err := remove(old); err != nil {
-			return changed, fmt.Errorf("range %s: remove route: %w", to, err)
-		}
-		changed = append(changed, datapath.Drift{Kind: datapath.DriftRoute, Object: "range " + to.String(), What: needlessRoute})
 	}
 	if err := t.keepNeighbours(ctx, hops); err != nil {
 		return changed, err
@@ -150,6 +174,9 @@ func (t *Tunnel) addRoutes(ctx context.Context, routes []*netlink.Route) (change
 	for _, r := range routes {
 		written, err := writer.Put(ctx, r)
 		drift := datapath.Drift{Kind: datapath.DriftRoute, Object: "range " + r.Dst.String(), What: "had no route"}
+		if isBackup(r) {
+			drift.What = "had no backup route"
+		}
 		switch {
 		case errors.Is(err, netspace.ErrForeignRoute):
 			drift.What, drift.Err = "has a route of another network", err
@@ -166,7 +193,7 @@ func (t *Tunnel) addRoutes(ctx context.Context, routes []*netlink.Route) (change
 // isOwnRoute reports whether a route leads into the tunnel, or is one of routeDirectly.
 func (t *Tunnel) isOwnRoute(r netlink.Route) bool {
 	throughDevice := t.configured != 0 && r.LinkIndex == t.configured
-	return throughDevice || r.Protocol == datapath.NativeRouteProtocol || r.Gw.Equal(overlayHop[r.Family == netlink.FAMILY_V4])
+	return throughDevice || iproute.IsNative(r) || r.Gw.Equal(overlayHop[r.Family == netlink.FAMILY_V4])
 }
 
 // hop is a neighbour on an interface.
@@ -200,7 +227,7 @@ func (t *Tunnel) routeDirectly(ctx context.Context, all map[netip.Prefix]hop) (c
 	for i := range have {
 		r := &have[i]
 		to := netspace.PrefixOf(r.Dst)
-		if h, ok := want[to]; ok && h.link == r.LinkIndex && h.via == netspace.AddrOf(r.Gw) {
+		if h, ok := want[to]; ok && isSameRoute(r, directRoute(to, h)) && r.Protocol == iproute.Protocol {
 			delete(want, to)
 		} else if _, stays := all[to]; !stays { // otherwise another route replaces it
 			if err := remove(r); err != nil {
@@ -229,7 +256,7 @@ func nativeRouteRemover(ctx context.Context, node *netspace.Namespace) func(*net
 		if err := node.Handle.RouteDel(r); err != nil && !errors.Is(err, unix.ESRCH) {
 			return err
 		}
-		if r.Protocol != datapath.NativeRouteProtocol {
+		if !iproute.IsNative(*r) {
 			return nil
 		}
 		all, err := neighbours()
@@ -248,11 +275,11 @@ func nativeRouteRemover(ctx context.Context, node *netspace.Namespace) func(*net
 
 // listNativeRoutes returns the routes that routeDirectly has made.
 func listNativeRoutes(ctx context.Context, node *netspace.Namespace) ([]netlink.Route, error) {
-	all, err := node.Routes(ctx, netlink.FAMILY_ALL, &netlink.Route{Protocol: datapath.NativeRouteProtocol}, netlink.RT_FILTER_PROTOCOL)
+	all, err := node.Routes(ctx, netlink.FAMILY_ALL, &netlink.Route{Type: unix.RTN_UNICAST}, netlink.RT_FILTER_TYPE)
 	if err != nil {
 		return nil, fmt.Errorf("routes between nodes: %w", err)
 	}
-	return slices.DeleteFunc(all, func(r netlink.Route) bool { return r.Dst == nil }), nil
+	return slices.DeleteFunc(all, func(r netlink.Route) bool { return r.Dst == nil || !iproute.IsNative(r) }), nil
 }
 
 // keepNeighbours makes the kernel find the MAC addresses of neighbours, and update them

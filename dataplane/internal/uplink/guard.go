@@ -68,6 +68,11 @@ func (s *Set) attachedOutside() (out []int, err error) {
 		}
 		return err
 	})
+	for ifindex, l := range links {
+		if isVRF(l) { // netfilter sees it in the place of its ports
+			out = append(out, ifindex)
+		}
+	}
 	slices.Sort(out)
 	return slices.Compact(out), err
 }

@@ -89,17 +89,19 @@ func (s *Set) wantedUplinks() (map[int]uplinkPrograms, error) {
 	if err != nil {
 		return nil, fmt.Errorf("interfaces: %w", err)
 	}
-	// The host gets the packets of a port from the bridge or bond. The others are not for the host.
-	hasPorts := map[int]bool{}
-	for _, l := range links {
-		hasPorts[l.Attrs().Index] = slices.Contains([]string{"bridge", "bond", "team", "openvswitch"}, l.Type())
-	}
+	stacked := stacksOf(links)
 	full := slices.Concat(s.serviceLinks, s.nativeLinks, []int{s.master})
+	for upper, lower := range stacked.below {
+		if slices.Contains(full, upper) {
+			full = append(full, lower)
+		}
+	}
 	want := map[int]uplinkPrograms{}
 	for _, l := range links {
 		at := l.Attrs()
-		reachesHost := kernel.LeadsOutside(l, s.containerPrefix) && !hasPorts[at.MasterIndex]
+		reachesHost := kernel.LeadsOutside(l, s.containerPrefix) && !stacked.covered[at.Index]
 		switch {
+		case isVRF(l):
 		case slices.Contains(full, at.Index) && at.EncapType == "ether":
 			want[at.Index] = ethernetPrograms
 		case slices.Contains(full, at.Index), reachesHost && (s.hostPolicy || slices.Contains(s.addressedLinks, at.Index)):

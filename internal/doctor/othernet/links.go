@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math"
 	"net"
 	"net/netip"
 	"slices"
@@ -13,7 +12,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/varve-net/varve/bpf/abi"
-	"github.com/varve-net/varve/bpf/datapath"
 	"github.com/varve-net/varve/internal/x/iproute"
 	"github.com/varve-net/varve/internal/x/netdump"
 )
@@ -103,9 +101,9 @@ func (s *survey) readRoutes(ctx context.Context, names map[int]string) error {
 	for _, listed := range routes {
 		r := Route{Route: listed, To: prefixOf(listed.Dst), Device: names[listed.LinkIndex]}
 		switch {
-		case r.Type == unix.RTN_UNREACHABLE && r.Priority == math.MaxInt32 && r.Protocol == unix.RTPROT_STATIC:
+		case iproute.IsUnreachable(listed):
 			s.OwnCIDRs = append(s.OwnCIDRs, r.To)
-		case r.Protocol == datapath.NativeRouteProtocol, s.IsOwnDevice(r.Device), !r.To.IsValid(), r.To.Addr().IsLinkLocalUnicast():
+		case iproute.IsNative(listed), s.IsOwnDevice(r.Device), !r.To.IsValid(), r.To.Addr().IsLinkLocalUnicast():
 		default:
 			s.Routes = append(s.Routes, r)
 		}

@@ -1,4 +1,4 @@
-// Package iproute names the routes of other programs in the words of ip(8), so that users can paste them.
+// Package iproute tells varve's routes from those of other programs, and names routes in the words of ip(8).
 package iproute
 
 import (
