@@ -31,7 +31,9 @@ type InterfaceSpec struct {
 	// Gateways are the addresses to which the container sends its packets. They are also
 	// the source addresses of packets from the host to the container.
 	Gateway4, Gateway6 netip.Addr
-	MTU                int // 0: the kernel's default
+	// MTU limits what the container sends; 0: the kernel's default, or what the interface has. An interface that is up
+	// keeps a larger MTU for receiving.
+	MTU int
 	// BigTCP4 and BigTCP6 allow packets of up to 192 KiB in both directions. This
 	// helps only if the other side of a connection supports it too.
 	BigTCP4, BigTCP6 bool

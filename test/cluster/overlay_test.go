@@ -89,13 +89,7 @@ func TestBetweenNodes(t *testing.T) {
 	w.speaks("another node, which may", n1.NS, c.addrs...)
 	w.Eventually("its container, which may not", func(context.Context) error { return refused(a.NS, c.addrs...) })
 
-	w.Eventually("the MTU of a container that runs", func(ctx context.Context) error {
-		link, err := a.Output(ctx, "ip", "link", "show", "eth0")
-		if err == nil && !strings.Contains(link, "mtu 1450") {
-			err = fmt.Errorf("its interface is %q", link)
-		}
-		return err
-	})
+	w.Eventually("the MTU of a container that runs", func(context.Context) error { return testns.WantMTU(a.NS, a.addrs[0], 1450) })
 	w.pastTheDevice(a, b)
 	w.Exec(n1.NS, "ip", "link", "delete", "varve-vxlan")
 	w.speaks("after somebody has deleted the device", a.NS, b.addrs...)

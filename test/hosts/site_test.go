@@ -2,10 +2,8 @@ package hosts
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"net/netip"
-	"strings"
 	"testing"
 	"time"
 
@@ -77,12 +75,10 @@ func (s *site) reaches(from *testns.NS, to netip.Addr, port uint16) {
 	s.Eventually(fmt.Sprintf("%s to %s", from.Name(), at), func(context.Context) error { return from.ExchangeTCP(at, 3*time.Second) })
 }
 
+// hasMTU waits until a container sends packets of up to mtu bytes.
 func (s *site) hasMTU(p sitePod, mtu int) {
 	s.Helper()
 	s.Eventually(fmt.Sprint("the MTU ", mtu), func(context.Context) error {
-		if out := s.IPBatch(p.NS, "link show eth0"); !strings.Contains(out, fmt.Sprintf(" mtu %d ", mtu)) {
-			return errors.New(out)
-		}
-		return nil
+		return testns.WantMTU(p.NS, p.addr, mtu)
 	})
 }

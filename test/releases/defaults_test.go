@@ -2,7 +2,6 @@ package releases
 
 import (
 	"context"
-	"fmt"
 	"io"
 	"net"
 	"net/netip"
@@ -86,18 +85,9 @@ func (b *border) want(when string, want behaviour) {
 	}
 	// An agent updates the MTU of running containers in the background, after its start.
 	b.Eventually(when+": the MTU", func(context.Context) error {
-		return b.client.Do(func() error {
-			link, err := net.InterfaceByName("eth0")
-			if err != nil {
-				return err
-			}
-			got.MTU = link.MTU
-			if got.MTU != want.MTU {
-				return fmt.Errorf("it is %d, want %d", got.MTU, want.MTU)
-			}
-			return nil
-		})
+		return testns.WantMTU(b.client.NS, b.other.Addr, want.MTU)
 	})
+	got.MTU = want.MTU
 	if diff := cmp.Diff(want, got); diff != "" {
 		b.Errorf("%s (-want +got):\n%s", when, diff)
 	}

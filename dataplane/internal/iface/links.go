@@ -99,7 +99,10 @@ func prepareContainer(ctx context.Context, pod *netspace.Namespace, s datapath.I
 			return fmt.Errorf("address %s: %w", f.addr, err)
 		}
 	}
-	return nil
+	if isNew {
+		return nil
+	}
+	return limitRoutes(ctx, pod, peer, s)
 }
 
 func removeOldAddresses(ctx context.Context, pod *netspace.Namespace, peer netlink.Link, s datapath.InterfaceSpec) error {
@@ -154,11 +157,14 @@ func activateInterface(ctx context.Context, gatewayMAC net.HardwareAddr, s datap
 	}
 	index := peer.Attrs().Index
 	for _, f := range familiesOf(s) {
-		onLink := &netlink.Route{LinkIndex: index, Dst: netspace.HostNet(f.gateway), Src: f.addr.AsSlice(), Scope: netlink.SCOPE_LINK}
+		mtu, err := wantedRouteMTU(ctx, pod, peer, s, f)
+		if err != nil {
+			return fmt.Errorf("interface %s in %s: %w", s.ContainerName, s.NetnsPath, err)
+		}
+		onLink, byGateway := containerRoutes(peer, f, mtu)
 		if err := pod.Handle.RouteReplace(onLink); err != nil {
 			return fmt.Errorf("interface %s in %s: route to gateway %s: %w", s.ContainerName, s.NetnsPath, f.gateway, err)
 		}
-		byGateway := &netlink.Route{LinkIndex: index, Dst: f.all, Gw: f.gateway.AsSlice(), Src: f.addr.AsSlice()}
 		if err := pod.Handle.RouteReplace(byGateway); err != nil {
 			return fmt.Errorf("interface %s in %s: default route through %s: %w", s.ContainerName, s.NetnsPath, f.gateway, err)
 		}

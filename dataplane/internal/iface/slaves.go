@@ -211,7 +211,7 @@ func (x *ipvlanSlaves) prepareSlave(ctx context.Context, pod *netspace.Namespace
 	if err != nil {
 		return err
 	}
-	if mtu := min(s.MTU, master.Attrs().MTU); mtu != 0 && a.MTU != mtu {
+	if mtu := min(linkMTU(s.MTU, l), master.Attrs().MTU); s.MTU != 0 && a.MTU != mtu {
 		if err := pod.Handle.LinkSetMTU(l, mtu); err != nil {
 			return fmt.Errorf("MTU %d: %w", mtu, err)
 		}

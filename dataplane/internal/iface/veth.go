@@ -230,10 +230,11 @@ func repairPair(node, pod *netspace.Namespace, host, peer netlink.Link, s datapa
 	if s.MTU == 0 {
 		return nil
 	}
+	mtu := linkMTU(s.MTU, host, peer)
 	for _, side := range []side{{node, host}, {pod, peer}} {
-		if side.l.Attrs().MTU != s.MTU {
-			if err := side.ns.Handle.LinkSetMTU(side.l, s.MTU); err != nil {
-				return fmt.Errorf("interface %s in %s: MTU %d: %w", side.l.Attrs().Name, side.ns.Path, s.MTU, err)
+		if side.l.Attrs().MTU != mtu {
+			if err := side.ns.Handle.LinkSetMTU(side.l, mtu); err != nil {
+				return fmt.Errorf("interface %s in %s: MTU %d: %w", side.l.Attrs().Name, side.ns.Path, mtu, err)
 			}
 		}
 	}

@@ -66,6 +66,19 @@ func (n containerNetwork) OtherDefault(name string) string {
 	return ""
 }
 
+// MTU returns the length of the longest packet that the container sends through an interface. Its default route has a smaller
+// MTU than the interface if the agent has lowered the MTU while the container ran.
+func (n containerNetwork) MTU(link netlink.Link) int {
+	routes, _ := n.RouteList(link, netlink.FAMILY_ALL) // without them, the interface's MTU is the best answer
+	mtu := link.Attrs().MTU
+	for _, r := range routes {
+		if isDefault(r) && r.MTU != 0 {
+			mtu = min(mtu, r.MTU)
+		}
+	}
+	return mtu
+}
+
 func isDefault(r netlink.Route) bool {
 	if r.Dst == nil {
 		return true

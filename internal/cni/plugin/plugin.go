@@ -168,7 +168,7 @@ func add(ctx context.Context, c *call) error {
 	}
 	result.DNS = c.DNS
 	if link, err := inside.LinkByName(c.cmd.IfName); err == nil && c.CNIVersion == current.ImplementedSpecVersion {
-		result.Interfaces[1].Mtu = link.Attrs().MTU
+		result.Interfaces[1].Mtu = inside.MTU(link)
 	}
 	return types.PrintResult(appendResult(earlier, result), c.CNIVersion)
 }
