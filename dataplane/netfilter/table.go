@@ -19,7 +19,7 @@ import (
 // incomingChain is in the table of each agent, but not in the one that outlasts a cleanup.
 const incomingChain = "incoming"
 
-// writeTable replaces our table in one step.
+// writeTable replaces our table in one step. Only the chain for probes, which a kernel may refuse, follows in a second one.
 func writeTable(conn *nftables.Conn, c Config) error {
 	table := &nftables.Table{Name: c.Table, Family: nftables.TableFamilyINet}
 	conn.AddTable(table) // the table must exist before it can be deleted
@@ -130,7 +130,10 @@ func writeTable(conn *nftables.Conn, c Config) error {
 	if err := errors.Join(addGuard(conn, table, c), addTransit(conn, table, c), watchOpenings(conn, table, c)); err != nil {
 		return err
 	}
-	return conn.Flush()
+	if err := conn.Flush(); err != nil {
+		return err
+	}
+	return answerProbes(conn, table, c)
 }
 
 // noRouteBack matches packets unless the route to their source leads out of the interface at which they came in. In the

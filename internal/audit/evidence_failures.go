@@ -276,13 +276,18 @@ const (
 	Silent   = "silent"
 	Blocked  = "blocked"
 	TooLarge = "too-large"
+	NoTCP    = "no-tcp"
 )
 
 var faultKinds = map[string]finding.Kind[finding.PathFault]{
 	Silent:   finding.NodesApart,
 	Blocked:  finding.TunnelBlocked,
 	TooLarge: finding.MTU,
+	NoTCP:    finding.TCPLost,
 }
+
+// affects reports whether a fault of a path can lose the packets of a protocol.
+func affects(fault string, protocol uint8) bool { return fault != NoTCP || protocol == policy.ProtoTCP }
 
 // probeFault returns what the probes of two nodes say of the path between them now, unless they pass.
 func (s *SeenEvidence) probeFault(a, b string) (none finding.PathFault, _ bool) {
@@ -292,7 +297,7 @@ func (s *SeenEvidence) probeFault(a, b string) (none finding.PathFault, _ bool) 
 	for _, ends := range [][2]string{{a, b}, {b, a}} {
 		r := cmp.Or(s.probes[ends[0]], new(EvidenceRecord))
 		for _, fault := range r.Faults {
-			spared := fault.Fault == TooLarge && s.sendsLessThan(fault.MTU)
+			spared := (fault.Fault == TooLarge && s.sendsLessThan(fault.MTU)) || !affects(fault.Fault, s.q.Answer.Protocol)
 			if kind := faultKinds[fault.Fault]; kind != "" && fault.Node == ends[1] && !spared {
 				return finding.PathFault{Kind: kind, Nodes: []string{a, b}, Bytes: uint64(fault.MTU)}, true
 			}
@@ -313,7 +318,7 @@ func (s *SeenEvidence) faultDuring(f failure) (none finding.PathFault, _ bool) {
 	for _, client := range s.clientNodes() {
 		for _, fault := range cmp.Or(s.probes[client], new(EvidenceRecord)).LastFaults {
 			atThatTime := f.last.LastNS > fault.FromNS-slack && f.last.LastNS < fault.UntilNS+slack
-			explains := fault.Fault != TooLarge || f.finding == Stalled
+			explains := (fault.Fault != TooLarge || f.finding == Stalled) && affects(fault.Fault, s.q.Answer.Protocol)
 			if fault.Node == f.endpoint.Node && atThatTime && explains {
 				return finding.PathFault{Kind: faultKinds[fault.Fault], Nodes: []string{client, fault.Node}, Bytes: uint64(fault.MTU)}, true
 			}

@@ -124,7 +124,7 @@ func (r *reader) silence(l *readLink, faults []*varvev1.PathFault) *varvev1.Fail
 	cutsServerOff := func(fault *varvev1.PathFault) bool {
 		e, exists := r.view.Endpoint(fsm.ParseEndpointRef(u.server))
 		isCut := exists && e.Node == fault.Node && fault.Fault != TooLarge
-		return isCut && u.dueNS() > r.toNS-int64(periods[0].length)
+		return isCut && affects(fault.Fault, uint8(l.Protocol)) && u.dueNS() > r.toNS-int64(periods[0].length)
 	}
 	if lost := r.lostService(l); lost.Service != "" {
 		return u.run(lost)
@@ -177,8 +177,11 @@ func unexplainedPaths(paths []brokenPath, found []*broken, covered *varvev1.Cove
 			return b.Open && (slices.Contains(nodes, p.from) || slices.Contains(nodes, p.Node))
 		})
 		gap := finding.Gap{Kind: finding.PathBroken, Reason: "probes are lost", Nodes: []string{min(p.from, p.Node), max(p.from, p.Node)}}
-		if p.Fault == TooLarge {
+		switch p.Fault {
+		case TooLarge:
 			gap.Reason = "MTU is too small: large probes are lost"
+		case NoTCP:
+			gap.Reason = "TCP probes are lost, and pings pass"
 		}
 		isKnown := slices.ContainsFunc(gaps, func(g finding.Gap) bool { return g.Reason == gap.Reason })
 		if answers && !isListed && !isKnown {

@@ -40,8 +40,8 @@ the exit code 4.
 --verify reads every BPF map back and compares it with what the log asks for. --wait waits
 until this node passes its checks, and enforces all that the leader has acknowledged. It
 does not wait for other voters, or for assertions. --verbose is like -o wide, and shows which
-nodes reach which others, and one endpoint on each: the latency of the last answer, and how
-many of the last ten probes were lost.`,
+nodes reach which others by ping and by TCP, and one endpoint on each: the latency of the last
+answer, and how many of the last ten probes were lost.`,
 		Example: "  varve status\n  varve status -o wide\n  varve status --verify\n  varve status --verbose\n  varve status --wait=30s",
 		Args:    cmdline.NoArgs,
 		RunE: conn.WithClient(func(c *api.Client, cmd *cobra.Command, _ []string) error {
@@ -246,14 +246,15 @@ func showReach(out *output.Printer, r *varvev1.ReachResponse) {
 	if r == nil {
 		return
 	}
-	g := output.NewGrid("FROM", "TO", "NODE", "LOST", "ENDPOINT", "LOST", "ASKED")
+	g := output.NewGrid("FROM", "TO", "NODE", "LOST", "TCP", "LOST", "ENDPOINT", "LOST", "ASKED")
 	for _, from := range r.Nodes {
 		for _, to := range from.To {
 			endpoint := "-"
 			if to.Endpoint != nil {
 				endpoint = to.Endpoint.Endpoint
 			}
-			g.Add(from.Node, to.Node, latency(out, to.Host), loss(to.Host), latency(out, to.Endpoint), loss(to.Endpoint), endpoint)
+			g.Add(from.Node, to.Node, latency(out, to.Host), loss(to.Host), latency(out, to.Tcp), loss(to.Tcp),
+				latency(out, to.Endpoint), loss(to.Endpoint), endpoint)
 		}
 	}
 	fmt.Fprintln(out.Stdout)

@@ -51,6 +51,7 @@ func (a *agent) probeNodes(_ context.Context, n *node.Agent) error {
 	prober := NewProber(ProberConfig{
 		Node: n.Node, EnableIPv4: n.EnableIPv4, EnableIPv6: n.EnableIPv6, IPv4Range: n.IPv4Range, IPv6Range: n.IPv6Range,
 		TunnelPort: n.TunnelPort, Native: n.Native, Encrypted: n.Encryption != nil, IPVLAN: n.IPVLANMaster != "",
+		ClusterPort: n.ClusterPort, Tables: n.Loop.Current,
 		View: n.Log.View, MTU: n.Use[*endpoint.MTU]().Get, Blocked: n.Kernel.Blocked(), Logger: n.Logger,
 		Observe: func(kind string, latency time.Duration) { a.latencyOf(kind).Observe(latency.Seconds()) },
 	})
@@ -64,19 +65,23 @@ func (a *agent) probeNodes(_ context.Context, n *node.Agent) error {
 var (
 	descReach = metrics.Gauge("node_health_connectivity_status",
 		"Other nodes, and an endpoint of each, by whether the last probe was answered: reachable, unreachable, or unknown"+
-			" before the first.", "type", "status")
+			" before the first. The type tcp counts the nodes by their TCP probe, and is unknown where TCP cannot be probed.", "type", "status")
 )
 
 func (a *agent) declareSeries(m *metrics.Metrics) {
 	m.Declare(descReach)
 	a.latency = m.Histograms("node_health_connectivity_latency_seconds",
-		"Time until another node (type node), or one of its endpoints (endpoint), answered a probe. "+
+		"Time until another node (type node), or one of its endpoints (endpoint), answered a probe. The type tcp is a node's answer to TCP. "+
 			"Probes use the same path as containers' packets.", 0.0001, 14, "type", "address_type", "protocol")
-	a.latencyOf("node")
-	a.latencyOf("endpoint")
+	a.latencyOf(reachNode)
+	a.latencyOf(reachEndpoint)
+	a.latencyOf(reachTCP)
 }
 
 func (a *agent) latencyOf(kind string) prometheus.Observer {
+	if kind == reachTCP {
+		return a.latency.WithLabelValues(kind, "primary", "tcp")
+	}
 	return a.latency.WithLabelValues(kind, "primary", "icmp")
 }
 

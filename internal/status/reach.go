@@ -21,6 +21,7 @@ import (
 	"github.com/varve-net/varve/internal/kit/workload"
 	"github.com/varve-net/varve/internal/x/echo"
 	"github.com/varve-net/varve/internal/x/timing"
+	"github.com/varve-net/varve/projections"
 )
 
 // The code in reach*.go probes other nodes, and one endpoint on each of them. It uses addresses in the endpoints' ranges, so
@@ -45,9 +46,12 @@ type ProberConfig struct {
 	EnableIPv4, EnableIPv6 bool
 	IPv4Range, IPv6Range   netip.Prefix
 	TunnelPort             int
+	ClusterPort            uint16 // 0: none
 	Native                 bool
 	Encrypted, IPVLAN      bool
 	View                   func() fsm.View
+	// Tables returns those that the node enforces, or nil.
+	Tables func() *projections.Tables
 	// MTU returns that of containers.
 	MTU func() int
 	// Blocked is the map of the nodes to which the tunnel is blocked.
@@ -70,6 +74,7 @@ type Prober struct {
 	ping func(ctx context.Context, to netip.Addr, size int) (time.Duration, error)
 	// pingTunnel is ping through the tunnel; nil: that is the way of ping, or containers cannot use it.
 	pingTunnel func(ctx context.Context, to netip.Addr, size int) (time.Duration, error)
+	tcp        tcpProbes
 	blocked    probe.BlockedNodes
 
 	stale atomic.Bool // a node has lost its probed endpoint
@@ -92,6 +97,9 @@ type probedNode struct {
 	cluster        string // empty: this one
 	due            time.Time
 	host, endpoint probeStats
+	tcp            probeStats   // to the address of host; zero while TCP cannot be probed
+	resetsTCP      bool         // it has said that it answers TCP probes before its firewall sees them
+	clusterPort    uint16       // 0: not known
 	machines       []netip.Addr // where it receives the tunnel's packets
 	way            probe.Peer
 	last           lastFault
@@ -129,13 +137,14 @@ func (r *Prober) Run(ctx context.Context) error {
 		return nil
 	}
 	r.ping = socket.Ping
+	r.tcp = tcpProbes{query: socket.PingWith, connect: probe.Connect}
 	if r.cfg.Native && !r.cfg.IPVLAN {
 		tunnel, err := probe.OpenTunnel(workload.Gateway(r.cfg.IPv4Range), workload.Gateway(r.cfg.IPv6Range))
 		if err != nil {
 			r.cfg.Logger.Warn("the tunnel cannot be probed", "error", err)
 		} else {
 			defer tunnel.Close()
-			r.pingTunnel = tunnel.Ping
+			r.pingTunnel, r.tcp.connectByTunnel = tunnel.Ping, r.connectByTunnel
 		}
 	}
 	var probing sync.WaitGroup
@@ -203,7 +212,7 @@ func (r *Prober) takeDue(now time.Time) map[string]probedNode {
 	return out
 }
 
-// probe sends one round of pings to a node.
+// probe sends one round of probes to a node.
 func (r *Prober) probe(ctx context.Context, name string, at probedNode) {
 	wait, cancel := context.WithTimeout(ctx, probeWait)
 	defer cancel()
@@ -231,6 +240,8 @@ func (r *Prober) probe(ctx context.Context, name string, at probedNode) {
 	if r.pingTunnel != nil && at.cluster == "" {
 		pinging.Go(func() { _, tunnelErr = r.pingTunnel(wait, at.host.to, 0) })
 	}
+	var tcp tcpRound
+	pinging.Go(func() { tcp = r.probeTCP(wait, at, true) })
 	host, container, large, machine := ping(at.host.to, 0), ping(at.endpoint.to, 0), ping(largeTo, r.cfg.MTU()), ping(machineTo, 0)
 	pinging.Wait()
 	gone := at.endpoint.to.IsValid() && !r.isProbable(at.endpoint)
@@ -256,18 +267,25 @@ func (r *Prober) probe(ctx context.Context, name string, at probedNode) {
 	if at.endpoint.to.IsValid() && x.endpoint.to == at.endpoint.to {
 		note(reachEndpoint, &x.endpoint, container)
 	}
+	tcp = tcp.conclusive(host.err == nil)
+	x.noteTCP(tcp)
+	if tcp.direct.Result == probe.TCPAnswered {
+		r.cfg.Observe(reachTCP, tcp.direct.Latency)
+	}
 	round := probe.Round{
-		Small:      host.err == nil || container.err == nil,
-		Large:      large.err == nil,
-		Machine:    machine.err == nil,
-		TunnelLost: tunnelLost,
+		TCPLost:       tcp.direct.Result == probe.TCPLost,
+		TunnelTCPLost: tcp.tunnel.Result == probe.TCPLost,
+		Small:         host.err == nil || container.err == nil,
+		Large:         large.err == nil,
+		Machine:       machine.err == nil,
+		TunnelLost:    tunnelLost,
 	}
 	if x.way.Suspect() && x.host.latency+x.endpoint.latency > 0 { // one round may be chance, and a node may ignore pings
 		x.last.note(round.Fault(), time.Now())
 	}
 	x.way.Note(round, time.Now())
 	r.mayBeBlocked = r.mayBeBlocked || x.way.Tunnel() == probe.TunnelBlocked
-	if lost {
+	if lost || x.way.Suspect() {
 		x.due = time.Now().Add(probeSoon)
 	}
 }

@@ -17,9 +17,14 @@ import (
 // pingsNow is how many pings of each kind must all be lost.
 const pingsNow = 3
 
-var faultWords = map[probe.Fault]string{probe.Silent: audit.Silent, probe.Blocked: audit.Blocked, probe.TooLarge: audit.TooLarge}
+var faultWords = map[probe.Fault]string{
+	probe.Silent:   audit.Silent,
+	probe.Blocked:  audit.Blocked,
+	probe.TooLarge: audit.TooLarge,
+	probe.NoTCP:    audit.NoTCP,
+}
 
-// ProbeNow probes some nodes at once, and returns the paths that have a fault. That takes a second only if pings are lost.
+// ProbeNow probes some nodes at once, and returns the paths that have a fault. That takes a second only if probes are lost.
 func (r *Prober) ProbeNow(ctx context.Context, nodes []string) (faults []*varvev1.PathFault) {
 	ctx, cancel := context.WithTimeout(ctx, probeWait)
 	defer cancel()
@@ -52,10 +57,11 @@ func (r *Prober) faultNow(ctx context.Context, name string) probe.Fault {
 	}
 	var round probe.Round
 	var pinging sync.WaitGroup
-	ctx, stop := context.WithCancel(ctx)
+	pinging.Go(func() { round.TCPLost = r.losesTCP(ctx, at) })
+	untilLarge, stop := context.WithCancel(ctx)
 	defer stop()
-	pinging.Go(func() { round.Small = r.answers(ctx, 0, at.host.to, at.endpoint.to) })
-	pinging.Go(func() { round.Machine = r.answers(ctx, 0, at.machines...) })
+	pinging.Go(func() { round.Small = r.answers(untilLarge, 0, at.host.to, at.endpoint.to) })
+	pinging.Go(func() { round.Machine = r.answers(untilLarge, 0, at.machines...) })
 	round.Large = r.answers(ctx, r.cfg.MTU(), at.host.to, at.endpoint.to)
 	stop()
 	pinging.Wait()

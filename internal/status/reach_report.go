@@ -20,6 +20,7 @@ import (
 const (
 	reachNode     = "node"
 	reachEndpoint = "endpoint"
+	reachTCP      = "tcp"
 )
 
 // Report returns all results, sorted by name.
@@ -28,7 +29,8 @@ func (r *Prober) Report() (out []*varvev1.ReachedNode) {
 	defer r.mu.Unlock()
 	for _, name := range slices.Sorted(maps.Keys(r.nodes)) {
 		x := r.nodes[name]
-		n := &varvev1.ReachedNode{Node: name, Host: x.host.proto(), Endpoint: x.endpoint.proto(), Fault: faultWords[x.way.Fault()]}
+		n := &varvev1.ReachedNode{Node: name, Host: x.host.proto(), Endpoint: x.endpoint.proto(), Tcp: x.tcp.proto()}
+		n.Fault = faultWords[x.way.Fault()]
 		if last := x.last; last.fault != probe.None {
 			n.LastFault, n.Mtu = faultWords[last.fault], uint32(r.cfg.MTU())
 			n.LastFaultFromUnixNs, n.LastFaultUntilUnixNs = last.from.UnixNano(), last.until.UnixNano()
@@ -53,22 +55,23 @@ func (w *probeStats) proto() *varvev1.Path {
 }
 
 // Counts returns how many nodes and endpoints of this cluster are reachable, are not, and were not probed yet.
+// The same follows for TCP to the nodes.
 func (r *Prober) Counts() map[string][3]int {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	out := map[string][3]int{reachNode: {}, reachEndpoint: {}}
+	out := map[string][3]int{reachNode: {}, reachEndpoint: {}, reachTCP: {}}
 	for _, x := range r.nodes {
 		if x.cluster != "" {
 			continue
 		}
-		for kind, w := range map[string]*probeStats{reachNode: &x.host, reachEndpoint: &x.endpoint} {
+		for kind, w := range map[string]*probeStats{reachNode: &x.host, reachEndpoint: &x.endpoint, reachTCP: &x.tcp} {
 			n := out[kind]
 			switch {
 			case w.works():
 				n[0]++
 			case w.silent():
 				n[1]++
-			case w.to.IsValid():
+			case w.to.IsValid() || kind == reachTCP:
 				n[2]++
 			}
 			out[kind] = n

@@ -102,8 +102,9 @@ func (r *Prober) setNode(name string, n *fsm.Node) {
 	}
 	if to := r.gatewayOf(n); to != x.host.to {
 		x.host, x.way = probeStats{to: to}, probe.Peer{}
+		x.tcp, x.resetsTCP = probeStats{}, false
 	}
-	x.machines = n.TunnelAddresses
+	x.machines, x.clusterPort = n.TunnelAddresses, clusterPortOf(n)
 }
 
 // findEndpoints reads some endpoints from first on, and gives them to nodes that have none to probe. It returns where to continue.

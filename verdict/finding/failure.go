@@ -112,6 +112,7 @@ var (
 	NodesApart    = variant[PathFault]("nodes-apart")
 	TunnelBlocked = variant[PathFault]("tunnel-blocked")
 	MTU           = variant[PathFault]("mtu")
+	TCPLost       = variant[PathFault]("tcp-lost")
 )
 
 func (f PathFault) say(Clock) statement {
@@ -120,6 +121,9 @@ func (f PathFault) say(Clock) statement {
 	case TunnelBlocked:
 		return Failure.says(f.Kind, "The pods of the nodes %s do not reach each other, although the machines do. "+
 			"Probably a firewall drops the tunnel; see `varve status` on both.", nodes)
+	case TCPLost:
+		return Failure.says(f.Kind, "TCP gets lost between the pods of the nodes %s, and pings pass. "+
+			"Probably a NIC's tunnel offload is faulty, or a firewall drops it; see `varve status` on both.", nodes)
 	case MTU:
 		return Failure.says(f.Kind, "Packets of %s bytes get lost between the nodes %s, and small ones pass. "+
 			"Probably a link has a smaller MTU: raise it, or lower --mtu of the agents.", number(f.Bytes), nodes)

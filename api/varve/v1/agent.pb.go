@@ -328,6 +328,7 @@ type ReachedNode struct {
 	LastFault            string `protobuf:"bytes,6,opt,name=last_fault,json=lastFault,proto3" json:"last_fault,omitempty"`
 	LastFaultFromUnixNs  int64  `protobuf:"varint,7,opt,name=last_fault_from_unix_ns,json=lastFaultFromUnixNs,proto3" json:"last_fault_from_unix_ns,omitempty"`
 	LastFaultUntilUnixNs int64  `protobuf:"varint,8,opt,name=last_fault_until_unix_ns,json=lastFaultUntilUnixNs,proto3" json:"last_fault_until_unix_ns,omitempty"`
+	Tcp                  *Path  `protobuf:"bytes,9,opt,name=tcp,proto3" json:"tcp,omitempty"` // TCP to the node itself; unset while TCP to that node cannot be probed
 	unknownFields        protoimpl.UnknownFields
 	sizeCache            protoimpl.SizeCache
 }
@@ -416,6 +417,13 @@ func (x *ReachedNode) GetLastFaultUntilUnixNs() int64 {
 		return x.LastFaultUntilUnixNs
 	}
 	return 0
+}
+
+func (x *ReachedNode) GetTcp() *Path {
+	if x != nil {
+		return x.Tcp
+	}
+	return nil
 }
 
 // Path has the results of the last probes to an address.
@@ -2907,7 +2915,7 @@ const file_api_varve_v1_agent_proto_rawDesc = "" +
 	"\x06silent\x18\x02 \x03(\tR\x06silent\"F\n" +
 	"\tNodeReach\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12%\n" +
-	"\x02to\x18\x02 \x03(\v2\x15.varve.v1.ReachedNodeR\x02to\"\xa6\x02\n" +
+	"\x02to\x18\x02 \x03(\v2\x15.varve.v1.ReachedNodeR\x02to\"\xc8\x02\n" +
 	"\vReachedNode\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\"\n" +
 	"\x04host\x18\x02 \x01(\v2\x0e.varve.v1.PathR\x04host\x12*\n" +
@@ -2917,7 +2925,8 @@ const file_api_varve_v1_agent_proto_rawDesc = "" +
 	"\n" +
 	"last_fault\x18\x06 \x01(\tR\tlastFault\x124\n" +
 	"\x17last_fault_from_unix_ns\x18\a \x01(\x03R\x13lastFaultFromUnixNs\x126\n" +
-	"\x18last_fault_until_unix_ns\x18\b \x01(\x03R\x14lastFaultUntilUnixNs\"\x9d\x01\n" +
+	"\x18last_fault_until_unix_ns\x18\b \x01(\x03R\x14lastFaultUntilUnixNs\x12 \n" +
+	"\x03tcp\x18\t \x01(\v2\x0e.varve.v1.PathR\x03tcp\"\x9d\x01\n" +
 	"\x04Path\x12\x18\n" +
 	"\aaddress\x18\x01 \x01(\tR\aaddress\x12\x1a\n" +
 	"\bendpoint\x18\x02 \x01(\tR\bendpoint\x12\x12\n" +
@@ -3235,51 +3244,52 @@ var file_api_varve_v1_agent_proto_depIdxs = []int32{
 	6,  // 1: varve.v1.NodeReach.to:type_name -> varve.v1.ReachedNode
 	7,  // 2: varve.v1.ReachedNode.host:type_name -> varve.v1.Path
 	7,  // 3: varve.v1.ReachedNode.endpoint:type_name -> varve.v1.Path
-	9,  // 4: varve.v1.StatusResponse.checks:type_name -> varve.v1.Check
-	15, // 5: varve.v1.StatusResponse.tables:type_name -> varve.v1.TableStatus
-	16, // 6: varve.v1.StatusResponse.differences:type_name -> varve.v1.Difference
-	12, // 7: varve.v1.StatusResponse.drift:type_name -> varve.v1.DriftStatus
-	11, // 8: varve.v1.StatusResponse.flows:type_name -> varve.v1.FlowStoreStatus
-	4,  // 9: varve.v1.StatusResponse.reach:type_name -> varve.v1.ReachResponse
-	35, // 10: varve.v1.StatusResponse.limit:type_name -> varve.v1.ReaderLimit
-	13, // 11: varve.v1.DriftStatus.kinds:type_name -> varve.v1.DriftCount
-	14, // 12: varve.v1.DriftStatus.last:type_name -> varve.v1.Drift
-	14, // 13: varve.v1.DriftStatus.open:type_name -> varve.v1.Drift
-	0,  // 14: varve.v1.DumpRequest.map:type_name -> varve.v1.Map
-	23, // 15: varve.v1.DumpResponse.endpoints:type_name -> varve.v1.EndpointRow
-	24, // 16: varve.v1.DumpResponse.ipcache:type_name -> varve.v1.IPCacheRow
-	25, // 17: varve.v1.DumpResponse.policies:type_name -> varve.v1.PolicyRow
-	26, // 18: varve.v1.DumpResponse.flows:type_name -> varve.v1.ConntrackRow
-	28, // 19: varve.v1.DumpResponse.classes:type_name -> varve.v1.ClassRow
-	36, // 20: varve.v1.DumpResponse.at:type_name -> varve.v1.Moment
-	21, // 21: varve.v1.DumpResponse.names:type_name -> varve.v1.FQDNRow
-	19, // 22: varve.v1.DumpResponse.tables:type_name -> varve.v1.MapTable
-	27, // 23: varve.v1.DumpResponse.nat:type_name -> varve.v1.NATRow
-	20, // 24: varve.v1.MapTable.rows:type_name -> varve.v1.MapRow
-	34, // 25: varve.v1.MapRow.cells:type_name -> varve.v1.MapRow.CellsEntry
-	22, // 26: varve.v1.FQDNRow.classes:type_name -> varve.v1.FQDNClass
-	31, // 27: varve.v1.CountersResponse.counters:type_name -> varve.v1.Counter
-	14, // 28: varve.v1.DatapathEvent.drift:type_name -> varve.v1.Drift
-	37, // 29: varve.v1.DatapathEvent.facts:type_name -> varve.v1.LearnedAddress
-	38, // 30: varve.v1.DatapathEvent.request:type_name -> varve.v1.HTTPRequest
-	39, // 31: varve.v1.DatapathEvent.dns:type_name -> varve.v1.FlowQuestion
-	8,  // 32: varve.v1.AgentService.Status:input_type -> varve.v1.StatusRequest
-	1,  // 33: varve.v1.AgentService.OpenPage:input_type -> varve.v1.OpenPageRequest
-	3,  // 34: varve.v1.AgentService.Reach:input_type -> varve.v1.ReachRequest
-	17, // 35: varve.v1.DatapathService.Dump:input_type -> varve.v1.DumpRequest
-	29, // 36: varve.v1.DatapathService.Counters:input_type -> varve.v1.CountersRequest
-	32, // 37: varve.v1.DatapathService.Monitor:input_type -> varve.v1.MonitorRequest
-	10, // 38: varve.v1.AgentService.Status:output_type -> varve.v1.StatusResponse
-	2,  // 39: varve.v1.AgentService.OpenPage:output_type -> varve.v1.OpenPageResponse
-	4,  // 40: varve.v1.AgentService.Reach:output_type -> varve.v1.ReachResponse
-	18, // 41: varve.v1.DatapathService.Dump:output_type -> varve.v1.DumpResponse
-	30, // 42: varve.v1.DatapathService.Counters:output_type -> varve.v1.CountersResponse
-	33, // 43: varve.v1.DatapathService.Monitor:output_type -> varve.v1.DatapathEvent
-	38, // [38:44] is the sub-list for method output_type
-	32, // [32:38] is the sub-list for method input_type
-	32, // [32:32] is the sub-list for extension type_name
-	32, // [32:32] is the sub-list for extension extendee
-	0,  // [0:32] is the sub-list for field type_name
+	7,  // 4: varve.v1.ReachedNode.tcp:type_name -> varve.v1.Path
+	9,  // 5: varve.v1.StatusResponse.checks:type_name -> varve.v1.Check
+	15, // 6: varve.v1.StatusResponse.tables:type_name -> varve.v1.TableStatus
+	16, // 7: varve.v1.StatusResponse.differences:type_name -> varve.v1.Difference
+	12, // 8: varve.v1.StatusResponse.drift:type_name -> varve.v1.DriftStatus
+	11, // 9: varve.v1.StatusResponse.flows:type_name -> varve.v1.FlowStoreStatus
+	4,  // 10: varve.v1.StatusResponse.reach:type_name -> varve.v1.ReachResponse
+	35, // 11: varve.v1.StatusResponse.limit:type_name -> varve.v1.ReaderLimit
+	13, // 12: varve.v1.DriftStatus.kinds:type_name -> varve.v1.DriftCount
+	14, // 13: varve.v1.DriftStatus.last:type_name -> varve.v1.Drift
+	14, // 14: varve.v1.DriftStatus.open:type_name -> varve.v1.Drift
+	0,  // 15: varve.v1.DumpRequest.map:type_name -> varve.v1.Map
+	23, // 16: varve.v1.DumpResponse.endpoints:type_name -> varve.v1.EndpointRow
+	24, // 17: varve.v1.DumpResponse.ipcache:type_name -> varve.v1.IPCacheRow
+	25, // 18: varve.v1.DumpResponse.policies:type_name -> varve.v1.PolicyRow
+	26, // 19: varve.v1.DumpResponse.flows:type_name -> varve.v1.ConntrackRow
+	28, // 20: varve.v1.DumpResponse.classes:type_name -> varve.v1.ClassRow
+	36, // 21: varve.v1.DumpResponse.at:type_name -> varve.v1.Moment
+	21, // 22: varve.v1.DumpResponse.names:type_name -> varve.v1.FQDNRow
+	19, // 23: varve.v1.DumpResponse.tables:type_name -> varve.v1.MapTable
+	27, // 24: varve.v1.DumpResponse.nat:type_name -> varve.v1.NATRow
+	20, // 25: varve.v1.MapTable.rows:type_name -> varve.v1.MapRow
+	34, // 26: varve.v1.MapRow.cells:type_name -> varve.v1.MapRow.CellsEntry
+	22, // 27: varve.v1.FQDNRow.classes:type_name -> varve.v1.FQDNClass
+	31, // 28: varve.v1.CountersResponse.counters:type_name -> varve.v1.Counter
+	14, // 29: varve.v1.DatapathEvent.drift:type_name -> varve.v1.Drift
+	37, // 30: varve.v1.DatapathEvent.facts:type_name -> varve.v1.LearnedAddress
+	38, // 31: varve.v1.DatapathEvent.request:type_name -> varve.v1.HTTPRequest
+	39, // 32: varve.v1.DatapathEvent.dns:type_name -> varve.v1.FlowQuestion
+	8,  // 33: varve.v1.AgentService.Status:input_type -> varve.v1.StatusRequest
+	1,  // 34: varve.v1.AgentService.OpenPage:input_type -> varve.v1.OpenPageRequest
+	3,  // 35: varve.v1.AgentService.Reach:input_type -> varve.v1.ReachRequest
+	17, // 36: varve.v1.DatapathService.Dump:input_type -> varve.v1.DumpRequest
+	29, // 37: varve.v1.DatapathService.Counters:input_type -> varve.v1.CountersRequest
+	32, // 38: varve.v1.DatapathService.Monitor:input_type -> varve.v1.MonitorRequest
+	10, // 39: varve.v1.AgentService.Status:output_type -> varve.v1.StatusResponse
+	2,  // 40: varve.v1.AgentService.OpenPage:output_type -> varve.v1.OpenPageResponse
+	4,  // 41: varve.v1.AgentService.Reach:output_type -> varve.v1.ReachResponse
+	18, // 42: varve.v1.DatapathService.Dump:output_type -> varve.v1.DumpResponse
+	30, // 43: varve.v1.DatapathService.Counters:output_type -> varve.v1.CountersResponse
+	33, // 44: varve.v1.DatapathService.Monitor:output_type -> varve.v1.DatapathEvent
+	39, // [39:45] is the sub-list for method output_type
+	33, // [33:39] is the sub-list for method input_type
+	33, // [33:33] is the sub-list for extension type_name
+	33, // [33:33] is the sub-list for extension extendee
+	0,  // [0:33] is the sub-list for field type_name
 }
 
 func init() { file_api_varve_v1_agent_proto_init() }

@@ -2963,7 +2963,7 @@ type PathFault struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Node  string                 `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
 	// "silent": nothing answers. "blocked": the machine answers, but not on the path of containers.
-	// "too-large": small packets pass, and those of the size mtu do not.
+	// "too-large": small packets pass, and those of the size mtu do not. "no-tcp": pings pass, and TCP does not.
 	Fault         string `protobuf:"bytes,2,opt,name=fault,proto3" json:"fault,omitempty"`
 	Mtu           uint32 `protobuf:"varint,3,opt,name=mtu,proto3" json:"mtu,omitempty"`
 	FromUnixNs    int64  `protobuf:"varint,4,opt,name=from_unix_ns,json=fromUnixNs,proto3" json:"from_unix_ns,omitempty"` // only in last_faults

@@ -15,11 +15,13 @@ type Fault int
 
 // The faults of the way to a node.
 const (
-	None     Fault = iota
-	Silent         // nothing answers
-	Blocked        // the machine answers, but not on the way of containers
-	TooLarge       // small packets pass, and full-size ones do not
-	NoTunnel       // containers are reached without the tunnel, but the tunnel is blocked
+	None        Fault = iota
+	Silent            // nothing answers
+	Blocked           // the machine answers, but not on the way of containers
+	TooLarge          // small packets pass, and full-size ones do not
+	NoTunnel          // containers are reached without the tunnel, but the tunnel is blocked
+	NoTCP             // pings of each size pass, and TCP does not
+	NoTunnelTCP       // containers are reached without the tunnel, but the tunnel carries only pings
 )
 
 const (
@@ -31,18 +33,24 @@ const (
 	startsWithin = 20 * time.Second
 )
 
-// Round says which of the pings that were sent to a node at one time got an answer.
+// Round says which of the probes that were sent to a node at one time got an answer.
 type Round struct {
 	Small, Large bool // on the way of containers
 	Machine      bool // to the node's own address
 	TunnelLost   bool // a native node also pings through the tunnel, and that got no answer
+	// TCPLost and TunnelTCPLost are true only if the other node would have answered, whatever its firewall does.
+	TCPLost, TunnelTCPLost bool
 }
 
 // Fault says what is wrong if all rounds are like this one.
 func (r Round) Fault() Fault {
 	switch {
+	case r.Large && r.TCPLost:
+		return NoTCP
 	case r.Large && r.TunnelLost:
 		return NoTunnel
+	case r.Large && r.TunnelTCPLost:
+		return NoTunnelTCP
 	case r.Large:
 		return None
 	case r.Small:
@@ -94,7 +102,7 @@ const (
 // Tunnel returns what the last rounds say of the tunnel. It is sooner than [Peer.Fault], since connections wait for it.
 func (p *Peer) Tunnel() Tunnel {
 	switch {
-	case p.lost > 0 && (p.agreed == Blocked || p.agreed == NoTunnel):
+	case p.lost > 0 && slices.Contains([]Fault{Blocked, NoTunnel, NoTCP, NoTunnelTCP}, p.agreed):
 		return TunnelBlocked
 	case (p.answered && p.lost == 0) || p.agreed == TooLarge:
 		return TunnelOpen
@@ -142,6 +150,17 @@ func (n Network) Explain(nodes map[Fault][]string) error {
 			fmt.Sprintf("the tunnel to %s is blocked, so clients that this node forwards there get no answer, and its containers count as "+
 				"remote-node at host ports there: open UDP port %d between the nodes", list(names), n.TunnelPort))
 	}
+	if names := nodes[NoTCP]; len(names) > 0 {
+		cause := n.offloadFault()
+		if n.Native {
+			cause = "a firewall between the nodes drops TCP between the pod CIDRs, so allow it there; or, if the route takes the tunnel, " + cause
+		}
+		all = append(all, fmt.Sprintf("TCP to containers of %s gets lost, and pings of %d bytes pass: probably %s", list(names), n.MTU, cause))
+	}
+	if names := nodes[NoTunnelTCP]; len(names) > 0 {
+		all = append(all, fmt.Sprintf("the tunnel to %s carries pings but no TCP, so clients that this node forwards there get no answer; "+
+			"TCP between containers passes: probably %s", list(names), n.offloadFault()))
+	}
 	if names := nodes[TooLarge]; len(names) > 0 {
 		all = append(all, fmt.Sprintf("packets of %d bytes to %s get lost, "+
 			"and small ones pass: probably a link on the way has a smaller MTU; raise it, or lower --mtu",
@@ -159,6 +178,12 @@ func (n Network) Explain(nodes map[Fault][]string) error {
 		return nil
 	}
 	return errors.New(strings.Join(all, "; "))
+}
+
+// offloadFault returns the usual cause of a tunnel that loses only TCP, and its remedies.
+func (n Network) offloadFault() string {
+	return fmt.Sprintf("a NIC's tunnel offload is faulty, as under VMware ESXi or NSX; give all nodes a --tunnel-port other than %d, "+
+		"or run `ethtool -K NIC tx-udp_tnl-segmentation off tx-udp_tnl-csum-segmentation off` on each", n.TunnelPort)
 }
 
 // list names the first few nodes.

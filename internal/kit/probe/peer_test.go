@@ -7,7 +7,8 @@ import (
 
 func TestPeerFailsOnlyAfterManyLostRounds(t *testing.T) {
 	rounds := map[rune]Round{'+': {Small: true, Large: true}, 's': {Small: true, Machine: true}, 'm': {Machine: true}, '-': {},
-		't': {Small: true, Large: true, TunnelLost: true}}
+		't': {Small: true, Large: true, TunnelLost: true}, 'c': {Small: true, Large: true, TCPLost: true},
+		'v': {Small: true, Large: true, TunnelTCPLost: true}}
 	for _, c := range []struct {
 		name, rounds string
 		pause        time.Duration
@@ -22,6 +23,9 @@ func TestPeerFailsOnlyAfterManyLostRounds(t *testing.T) {
 		{"a new node is blocked", "mmmmmm", 4 * time.Second, Blocked},
 		{"tunnel", "+-mmm", 4 * time.Second, Blocked},
 		{"tunnel of a native node", "+tttt", 4 * time.Second, NoTunnel},
+		{"only TCP", "+cccc", 4 * time.Second, NoTCP},
+		{"only TCP in the tunnel of a native node", "+vvvv", 4 * time.Second, NoTunnelTCP},
+		{"TCP by chance", "+ccc+ccc", 4 * time.Second, None},
 		{"MTU", "ssss", 4 * time.Second, TooLarge},
 		{"a node comes back within a round", "+----s", 4 * time.Second, Silent},
 		{"mended", "+mmmm+", 4 * time.Second, None},

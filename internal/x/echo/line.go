@@ -32,7 +32,7 @@ func (l *Line) Close() error { return l.conn.Close() }
 
 // Send sends one request.
 func (l *Line) Send() error {
-	_, err := l.conn.Write(message(l.ipv4, l.id, 0, 0))
+	_, err := l.conn.Write(message(l.ipv4, l.id, 0, 0, ""))
 	return err
 }
 

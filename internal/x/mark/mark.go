@@ -16,6 +16,9 @@ const (
 	DSCP = 0b000111
 	// EchoID is the identifier of the pings. Conntrack keeps it, but not the DSCP.
 	EchoID = 0xfa7e
+	// TCPQuery is the payload of a ping that asks whether a node resets TCP probes before its firewall sees them. Such a node
+	// refuses the ping with the ICMP error "no route".
+	TCPQuery = "tcp?"
 )
 
 // Marks of sockets, by which the host firewall knows the agent. Both are variants of MARK_PROBE in bpf/include/maps/abi.h.
