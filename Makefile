@@ -243,7 +243,7 @@ vet: deps-go ## Vet the code and its tests, with each build tag
 	$(FAST) hack/vet.sh $(PKG)
 
 .PHONY: test-vm
-test-vm: deps-vm ## Run the kernel tests on Debian's 6.1 and 6.12 in emulated machines; VM=-quick runs fewer, VM="-run=regexp -kernels=bookworm" chooses some
+test-vm: deps-vm ## Run the kernel tests on Debian's 6.1 and 6.12 in emulated machines, and check that 5.10 refuses clearly; VM=-quick runs fewer, VM="-run=regexp -kernels=bookworm" chooses some
 	@# This fails if testreport reports a failed test, or if ./test/vm reports a failed machine.
 	@$(GO) run ./test/vm $(VM) | $(GO) run ./hack/testreport -old-kernels
 

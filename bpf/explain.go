@@ -36,12 +36,15 @@ var (
 // asked only now, so that a start costs no probes.
 func explain(spec *ebpf.CollectionSpec, err error) error {
 	lacks := func(what string) error {
-		return &kernelError{"this kernel lacks " + what + "; varve needs the BPF features of Linux 6.1", err}
+		return &kernelError{"this kernel lacks " + what + "; see docs/start/requirements.md", err}
 	}
 	refusal, refused := errors.AsType[*ebpf.VerifierError](err)
 	switch {
 	case errors.Is(err, unix.ENOSYS):
 		return lacks("the system call bpf (CONFIG_BPF_SYSCALL)")
+	case errors.Is(features.HaveProgramHelper(ebpf.SchedCLS, asm.FnCheckMtu), ebpf.ErrNotSupported):
+		// It is the newest helper that all nodes need. Such a kernel may say EPERM, because it limits locked memory.
+		return lacks("the BPF helper bpf_check_mtu")
 	case errors.Is(err, unix.EPERM):
 		return &kernelError{
 			"the kernel does not permit this process to use BPF; run it as root, outside of user namespaces, or see `varve doctor`", err,
@@ -74,7 +77,7 @@ func explain(spec *ebpf.CollectionSpec, err error) error {
 	if refused && len(refusal.Log) > 0 {
 		// The loader's message has the program's name and the verifier's last words.
 		return &kernelError{
-			fmt.Sprintf("this kernel's verifier refuses varve's BPF code (%v); varve needs the verifier of Linux 6.1 or newer", err), err,
+			fmt.Sprintf("this kernel's verifier refuses varve's BPF code (%v); varve needs the verifier of Linux 5.15 or newer", err), err,
 		}
 	}
 	return err

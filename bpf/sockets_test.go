@@ -10,6 +10,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/cilium/ebpf"
+	"github.com/cilium/ebpf/asm"
+	"github.com/cilium/ebpf/features"
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
@@ -238,7 +241,11 @@ func TestAMarkedSocketIsNotTranslated(t *testing.T) {
 	}
 	defer server.Close()
 	w.serve(unix.IPPROTO_TCP, 7, server.Addr(), abi.FrontendValue{})
-	for mark, want := range map[int]error{0: unix.ECONNREFUSED, apiroute.MarkUntranslated: nil} {
+	refusal := unix.ECONNREFUSED
+	if features.HaveProgramHelper(ebpf.CGroupSockAddr, asm.FnSetRetval) != nil {
+		refusal = unix.EPERM
+	}
+	for mark, want := range map[int]error{0: refusal, apiroute.MarkUntranslated: nil} {
 		w.control = func(_, _ string, c syscall.RawConn) error {
 			return c.Control(func(fd uintptr) { w.check(system.SetMark(int(fd), mark)) })
 		}

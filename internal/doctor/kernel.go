@@ -64,7 +64,7 @@ func (c Config) checkKernel() (found []Finding, err error) {
 	if err := c.LoadPrograms(); err != nil {
 		found = append(found, Finding{
 			Severity: Fault, Problem: err.Error(), Breaks: "the agent does not start, or runs without these programs",
-			Remedy: "boot your distribution's kernel of Linux 6.1 or newer",
+			Remedy: "boot your distribution's kernel of Linux 5.15 or newer",
 		})
 	}
 	return found, nil

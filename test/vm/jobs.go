@@ -37,9 +37,13 @@ type left struct {
 // only tests whose result may depend on the kernel.
 var jobs = []job{
 	{
-		pkg:      "bpf",
-		quick:    "TestStackFitsOldKernels|TestAMarkedSocket|TestOneSentence|TestAttach$|TestTakeOverFilters|TestLocalDelivery|TestHostStack|TestThroughHost|TestDropReasons|TestEventBits|TestEcho|TestICMPErrors|TestFragments$|TestExtensionHeaders|TestLearned$|TestAudit$|TestWire$|TestWireDenials|TestWireFragments|TestWireProxy$|TestWireOnePort|TestWireClientsAtSecondLink|TestWireHostMakesWay|TestAroundProxy|TestSockOpsPolicy|TestSockOpsReadsAShell|TestSockOpsWakes",
-		left:     []left{{"TestSockOpsFindsEachImport", "needs a compiler"}, {"TestEveryDropHasAReason", "reads the C sources"}},
+		pkg:   "bpf",
+		quick: "TestStackFitsOldKernels|TestAMarkedSocket|TestOneSentence|TestAttach$|TestTakeOverFilters|TestLocalDelivery|TestHostStack|TestThroughHost|TestDropReasons|TestEventBits|TestEcho|TestICMPErrors|TestFragments$|TestExtensionHeaders|TestLearned$|TestAudit$|TestWire$|TestWireDenials|TestWireFragments|TestWireProxy$|TestWireOnePort|TestWireClientsAtSecondLink|TestWireHostMakesWay|TestAroundProxy|TestSockOpsPolicy|TestSockOpsReadsAShell|TestSockOpsWakes",
+		left: []left{
+			{"TestSockOpsFindsEachImport", "needs a compiler"},
+			{"TestEveryDropHasAReason", "reads the C sources"},
+			{"TestATooOldKernel", "runs only with the kernel of " + tooOld},
+		},
 		commands: []string{"sh", "bash", "nft"},
 	},
 	{
@@ -124,6 +128,22 @@ func choose(packages []string, only func(job) string) ([]job, error) {
 		}
 	}
 	return chosen, nil
+}
+
+// tooOld is a Debian release whose kernel cannot run the programs: Linux 5.10. It must refuse them with a clear error.
+const tooOld = "bullseye"
+
+// on returns the settings for the kernel of a Debian release.
+func (c config) on(suite string) config {
+	if suite != tooOld {
+		return c
+	}
+	c.jobs = slices.DeleteFunc(slices.Clone(c.jobs), func(j job) bool { return j.pkg != "bpf" })
+	for i := range c.jobs {
+		c.jobs[i].left = nil
+	}
+	c.run = "TestATooOldKernel"
+	return c
 }
 
 // machines returns the settings of the machines for one kernel, which run one after the other. Jobs that

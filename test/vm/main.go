@@ -94,7 +94,7 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 	var wait sync.WaitGroup
 	for i, suite := range c.suites {
 		wait.Go(func() {
-			for _, m := range c.machines() {
+			for _, m := range c.on(suite).machines() {
 				if err := test(ctx, m, suite, work, out.writer(), said.writer()); err != nil {
 					err = fmt.Errorf("kernel of %s: %w", suite, err)
 					errs[i] = errors.Join(err, reportFailure(out.writer(), suite, err))
@@ -111,7 +111,7 @@ func parse(args []string, stderr io.Writer) (config, error) {
 	var c config
 	fs := flag.NewFlagSet("vm", flag.ContinueOnError)
 	fs.SetOutput(stderr)
-	suites := fs.String("kernels", "bookworm,trixie", "Debian releases with the kernels to test")
+	suites := fs.String("kernels", "bookworm,trixie,"+tooOld, "Debian releases with the kernels to test")
 	packages := fs.String("packages", "", "directories of the packages to test; empty: all in test/vm/jobs.go")
 	quick := fs.Bool("quick", false, "run fewer tests, which still load all BPF programs and use all paths of packets")
 	guest := fs.Bool("guest", false, "run only the tests that cannot run on the host: IPsec, IPVLAN, bonds, VLANs, and those that set the clock")

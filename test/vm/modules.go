@@ -16,7 +16,7 @@ import (
 // crc32c_generic is in the list because libcrc32c, which sctp needs, finds it only by name. IPsec finds its
 // encryption in the same way: the modules from aesni_intel on.
 var wanted = []string{"veth", "sch_ingress", "cls_bpf", "bridge", "br_netfilter", "vxlan", "dummy", "ipvlan", "bonding", "8021q", "macvlan", "vrf", "tun", "crc32c_generic", "sctp", "tcp_bbr",
-	"nf_tables", "nft_chain_nat", "nft_masq", "nft_nat", "nft_fib_inet", "nft_ct", "nft_limit", "nf_conntrack_netlink",
+	"nf_tables", "nft_chain_nat", "nft_masq", "nft_nat", "nft_fib_inet", "nft_ct", "nft_reject_inet", "nft_limit", "nf_conntrack_netlink",
 	"xfrm_user", "esp4", "esp6", "aesni_intel", "ghash_generic", "ctr", "gcm", "sha512_generic", "jitterentropy_rng", "drbg", "seqiv"}
 
 // module is a kernel module, not compressed.

@@ -305,7 +305,7 @@ func (t *Tunnel) keepNeighbours(ctx context.Context, hops map[hop]bool) error {
 		err := t.node.Handle.NeighSet(&netlink.Neigh{
 			LinkIndex: h.link,
 			IP:        h.via.AsSlice(),
-			Flags:     netlink.NTF_EXT_LEARNED,
+			Flags:     netlink.NTF_EXT_LEARNED | netlink.NTF_USE, // Linux 5.15 ignores FlagsExt, and would forget the address
 			FlagsExt:  netlink.NTF_EXT_MANAGED,
 		})
 		if err != nil {
