@@ -10,20 +10,6 @@ import (
 	"github.com/varve-net/varve/internal/testkit/testcluster"
 )
 
-// runNetworkd starts the real systemd-networkd, and stops it when it has configured eth0 and the loopback.
-const runNetworkd = `mount -t tmpfs tmpfs /run; mount -t sysfs sysfs /sys
-mkdir -p /run/systemd/network /run/systemd/netif /run/udev/data; chown systemd-network: /run/systemd/netif
-for link in eth0 lo; do
-	echo I:1 >/run/udev/data/n$(cat /sys/class/net/$link/ifindex) # udev has seen it
-	printf '[Match]\nName=%s\n[Network]\nKeepConfiguration=%s\nIPv6AcceptRA=no\n' $link $1 >/run/systemd/network/10-$link.network
-done
-/lib/systemd/systemd-networkd & trap "kill $!" EXIT
-for i in $(seq 600); do
-	[ "$(cat /run/systemd/netif/links/* 2>/dev/null | grep -c '^ADMIN_STATE=configured')" = 2 ] && exit
-	sleep 0.1
-done
-exit 1`
-
 // nativePair has two nodes with native routing. The first one has no agent.
 type nativePair struct {
 	*testCluster
@@ -55,7 +41,7 @@ func TestNetworkdLeavesTheRoutes(t *testing.T) {
 	p.IP(p.n1.NS, "route add unreachable 203.0.113.0/24")
 	before := p.IP(p.n1.NS, "route show table all")
 
-	p.Exec(p.n1.NS, "unshare", "--mount", "sh", "-ec", runNetworkd, "sh", "static")
+	p.RestartNetworkd(p.n1.NS)
 
 	after := p.IP(p.n1.NS, "route show table all")
 	for route := range strings.Lines(before) {

@@ -32,6 +32,18 @@ type host struct {
 	opens    bool    // it accepts connections from the first network to the second
 	ban      string  // the chain in which it drops TCP from the machine deaf; empty: none
 	banPort  bool    // prerouting also drops a node port, for all clients
+	stack    string  // the key in stacks of what lies below eth0; empty: nothing
+	backup   bool    // the second network has a default route too, with a higher metric
+}
+
+// stacks have the commands of ip that put eth0 on the NIC.
+var stacks = map[string][]string{
+	"passthru": {"link add eth0 link nic type macvlan mode passthru"},
+	"macvlan":  {"link add eth0 link nic type macvlan mode bridge"},
+	"bridge":   {"link add eth0 type bridge", "link set nic master eth0"},
+	"macvlan on a bridge": {
+		"link add br0 up type bridge", "link set nic master br0", "link add eth0 link br0 type macvlan mode passthru",
+	},
 }
 
 func generateHost(random *rand.Rand, n int) host {
@@ -41,6 +53,7 @@ func generateHost(random *rand.Rand, n int) host {
 		h.drops, h.invalid, h.opens = !g.oneIn(3), g.oneIn(2), g.oneIn(2)
 		h.ban, h.banPort = pick(g, "", "prerouting", "forward"), g.oneIn(2)
 	}
+	h.stack, h.backup = pick(g, append(slices.Sorted(maps.Keys(stacks)), "")...), g.oneIn(2)
 	return h
 }
 
@@ -112,6 +125,14 @@ func behind(n int) place { return place{role("behind"), n} }
 func (c *cluster) addHost(h host, forLinux bool) {
 	ns, server := c.nodes[h.node-1].NS, c.NewHost("t-linux-"+behind(h.node).String())
 	c.spaces[behind(h.node)] = server
+	if h.stack != "" {
+		own := place{node, h.node}
+		c.IPBatch(ns, "address flush dev eth0", "link set eth0 down", "link set eth0 name nic", "link set nic up")
+		c.IPBatch(ns, stacks[h.stack]...)
+		c.Must(ns.Do(func() error { return testns.SkipDAD("eth0") }))
+		c.IPBatch(ns, "link set eth0 up", fmt.Sprint("address add ", own.addr(0), "/24 dev eth0"))
+		c.IPBatch(ns, uplinkOf(own)...)
+	}
 	c.Wire(ns, "eth1", server, "eth0")
 	c.Must(ns.Do(func() error { return testns.SkipDAD("eth1") }), server.Do(func() error { return testns.SkipDAD("eth0") }))
 	c.IP(ns, "link set eth1 up")
@@ -121,6 +142,9 @@ func (c *cluster) addHost(h host, forLinux bool) {
 		network := netip.MustParsePrefix(h.second(f, 0).String() + bits)
 		c.IP(ns, fmt.Sprint("address add ", h.second(f, 1), bits, " dev eth1"))
 		c.IPBatch(server, fmt.Sprint("address add ", h.second(f, 2), bits, " dev eth0"), fmt.Sprint("route add default via ", h.second(f, 1)))
+		if h.backup {
+			c.IP(ns, fmt.Sprint("route add default via ", h.second(f, 2), " metric 2000"))
+		}
 		for _, neighbour := range []role{outside, deaf} {
 			c.IP(c.spaces[place{neighbour, 0}], fmt.Sprint("route add ", network, " via ", place{node, h.node}.addr(f)))
 		}
@@ -207,8 +231,8 @@ func (c *cluster) tryPaths(paths []path, expected map[path]bool) map[path]bool {
 	return open
 }
 
-// TestHosts generates nodes with a firewall and a second network. What concerns no pod must be as open or closed as
-// before the agent started, also without an agent. The rest must be as with kube-proxy and portmap.
+// TestHosts generates nodes with a firewall, stacked interfaces and a second network. What concerns no pod must be as open or
+// closed as before the agent started, also without an agent. The rest must be as with kube-proxy and portmap.
 func TestHosts(t *testing.T) {
 	seeds := rand.NewPCG(testseed.Get(t), 1)
 	for round := range *hostRounds {
@@ -255,6 +279,13 @@ func compareHosts(t *testing.T, m mode, hosts []host) {
 		n.Agent.Kill()
 	}
 	wantSame("without agents")
+	for _, n := range varve.nodes[:len(hosts)] {
+		varve.RestartNetworkd(n.NS)
+		for f := range family(2) { // as its configuration would
+			varve.IP(n.NS, fmt.Sprint("route replace default via ", place{outside, 0}.addr(f)))
+		}
+	}
+	wantSame("after a restart of systemd-networkd")
 	opened := len(slices.DeleteFunc(slices.Collect(maps.Values(want)), func(open bool) bool { return !open }))
 	t.Logf("%d of %d paths are open", opened, len(want))
 	if opened < len(want)/4 {
