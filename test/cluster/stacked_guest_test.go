@@ -80,7 +80,7 @@ func TestVRF(t *testing.T) {
 	w.Wire(n1.NS, "eth1", outside, "eth0")
 	w.IPBatch(n1.NS, "link add red up type vrf table 10", "link set eth1 up master red", "address add 172.16.0.1/24 dev eth1")
 	w.IPBatch(outside, "link set eth0 up", "address add 172.16.0.2/24 dev eth0")
-	w.Sh(n1.NS, "echo 1 >/proc/sys/net/ipv4/tcp_l3mdev_accept")
+	w.Must(n1.NS.Do(func() error { return os.WriteFile("/proc/sys/net/ipv4/tcp_l3mdev_accept", []byte("1"), 0) }))
 	for _, port := range []uint16{80, 81} {
 		w.EchoTCP(n1.NS, port, netip.IPv4Unspecified())
 	}

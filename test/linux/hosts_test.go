@@ -129,6 +129,8 @@ func (c *cluster) addHost(h host, forLinux bool) {
 		own := place{node, h.node}
 		c.IPBatch(ns, "address flush dev eth0", "link set eth0 down", "link set eth0 name nic", "link set nic up")
 		c.IPBatch(ns, stacks[h.stack]...)
+		// With br_netfilter, Linux cannot send a translated packet back out of the port by which it came.
+		c.Sh(ns, "for f in /proc/sys/net/bridge/bridge-nf-call-ip*; do [ ! -e $f ] || echo 0 >$f; done")
 		c.Must(ns.Do(func() error { return testns.SkipDAD("eth0") }))
 		c.IPBatch(ns, "link set eth0 up", fmt.Sprint("address add ", own.addr(0), "/24 dev eth0"))
 		c.IPBatch(ns, uplinkOf(own)...)
