@@ -37,7 +37,8 @@ func TestGatewayWithAVirtualMAC(t *testing.T) {
 	}
 	sendsBy := func(n int, port string) {
 		v4, v6 := rackAddrs(fmt.Sprint(n, ".10"))
-		r.IPBatch(r.router, fmt.Sprintf("route replace %s dev %s", v4, port), fmt.Sprintf("route replace 10.8.%d.0/24 via %s dev %s", n, v4, port),
+		r.IPBatch(r.router, fmt.Sprintf("route replace %s dev %s", v4, port),
+			fmt.Sprintf("route replace 10.8.%d.0/24 via %s dev %s", n, v4, port),
 			fmt.Sprintf("route replace fd00:8:%d::/64 via %s dev %s", n, v6, port))
 	}
 	for i, m := range r.nodes {

@@ -76,7 +76,7 @@ func leavesHost(ctx context.Context, dialer *net.Dialer, from netip.Addr, to net
 		return false
 	}
 	defer conn.Close()
-	source, _ := netip.AddrFromSlice(conn.LocalAddr().(*net.IPAddr).IP) // a connected socket has an address
+	source, _ := netip.ParseAddr(conn.LocalAddr().String()) // a connected socket has an address
 	_, err = conn.Write(synSegment(source.Unmap(), to))
 	return err == nil
 }
