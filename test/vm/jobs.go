@@ -42,7 +42,6 @@ var jobs = []job{
 		left: []left{
 			{"TestSockOpsFindsEachImport", "needs a compiler"},
 			{"TestEveryDropHasAReason", "reads the C sources"},
-			{"TestATooOldKernel", "runs only with the kernel of " + tooOld},
 		},
 		commands: []string{"sh", "bash", "nft"},
 	},
@@ -139,10 +138,7 @@ func (c config) on(suite string) config {
 		return c
 	}
 	c.jobs = slices.DeleteFunc(slices.Clone(c.jobs), func(j job) bool { return j.pkg != "bpf" })
-	for i := range c.jobs {
-		c.jobs[i].left = nil
-	}
-	c.run = "TestATooOldKernel"
+	c.run = "TestKernelLoadsOrNamesItsLack"
 	return c
 }
 
