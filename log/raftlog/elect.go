@@ -18,8 +18,6 @@ type loss struct {
 	log *Log
 	// had is the end of the log before the damage, or a later position. The entries up to committed were committed.
 	had, committed position
-	// requests has the messages that Raft may handle.
-	requests chan raft.RPC
 }
 
 // restrictVotes gives the transport a loss, if the log ends before a position that it had.
@@ -32,8 +30,7 @@ func (l *Log) restrictVotes(last position) {
 	}
 	l.config.Logger.Warn("this server has lost Raft entries. Until a leader has sent them again, "+
 		"it votes only for a server that has them, or that all voters accept", "last_entry", last.Index)
-	l.transport.loss = &loss{log: l, had: had, committed: committed, requests: make(chan raft.RPC)}
-	l.background.Go(l.transport.loss.filter)
+	l.transport.loss = &loss{log: l, had: had, committed: committed}
 }
 
 // LostEntries returns [ErrLostEntries] or nil.
@@ -57,39 +54,15 @@ func (l *Log) LostUpTo() log.Revision {
 	return l.committed.Revision
 }
 
-// filter passes on the messages of other servers, until the log stops.
-func (s *loss) filter() {
-	for {
-		select {
-		case rpc := <-s.log.transport.Transport.Consumer():
-			if _, asksOthers := rpc.Command.(*raft.RequestVoteRequest); asksOthers {
-				s.log.background.Go(func() { s.handle(rpc) })
-			} else {
-				s.handle(rpc)
-			}
-		case <-s.log.stopped:
-			return
-		}
-	}
-}
-
-func (s *loss) handle(rpc raft.RPC) {
-	var err error
-	switch request := rpc.Command.(type) {
+// check returns an error if Raft must not get a message.
+func (s *loss) check(message any) error {
+	switch request := message.(type) {
 	case *raft.RequestPreVoteRequest:
-		err = s.checkCommitted(position{request.LastLogTerm, request.LastLogIndex})
+		return s.checkCommitted(position{request.LastLogTerm, request.LastLogIndex})
 	case *raft.RequestVoteRequest:
-		err = s.checkCandidate(request)
+		return s.checkCandidate(request)
 	}
-	if err != nil {
-		rpc.Respond(nil, err)
-		return
-	}
-	select {
-	case s.requests <- rpc:
-	case <-s.log.stopped:
-		rpc.Respond(nil, raft.ErrRaftShutdown)
-	}
+	return nil
 }
 
 func (s *loss) checkCommitted(last position) error {

@@ -243,6 +243,7 @@ func (l *Log) start() error {
 	l.view.Store(&view)
 	l.feed.reset(view.Revision(), view.Chain())
 	l.store.Store, l.store.StableStore, l.store.progress = l.files.entries, l.files.stable, &l.files.progress
+	l.background.Go(inbox{log: l, loss: l.transport.loss}.run)
 	return l.startRaft()
 }
 

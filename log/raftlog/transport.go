@@ -18,6 +18,7 @@ import (
 type transport struct {
 	raft.Transport
 	raft.WithPreVote
+	requests chan raft.RPC // what the inbox passes on
 	ahead    *earlySender
 	hangs    func() bool
 	abstains func() bool
@@ -40,7 +41,7 @@ func newTransport(c *Config) (*transport, error) {
 	if !ok {
 		return nil, errors.New("Transport has no method RequestPreVote; without it, a server that returns would end the leader's term")
 	}
-	return &transport{Transport: t, WithPreVote: preVote, ahead: newEarlySender(t)}, nil
+	return &transport{Transport: t, WithPreVote: preVote, requests: make(chan raft.RPC), ahead: newEarlySender(t)}, nil
 }
 
 // AppendEntries implements raft.Transport.
@@ -78,12 +79,7 @@ func (t *transport) RequestVote(id raft.ServerID, to raft.ServerAddress, req *ra
 }
 
 // Consumer implements raft.Transport.
-func (t *transport) Consumer() <-chan raft.RPC {
-	if t.loss != nil {
-		return t.loss.requests
-	}
-	return t.Transport.Consumer()
-}
+func (t *transport) Consumer() <-chan raft.RPC { return t.requests }
 
 // AppendEntriesPipeline implements raft.Transport.
 func (t *transport) AppendEntriesPipeline(raft.ServerID, raft.ServerAddress) (raft.AppendPipeline, error) {

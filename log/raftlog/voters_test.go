@@ -42,15 +42,7 @@ func newVoters(t testing.TB, n int, change func(i int, c *Config)) *voters {
 	t.Helper()
 	vs := &voters{t: t}
 	for i := range n {
-		c := testConfig(t.TempDir())
-		c.Raft = cluster.RaftConfig(cluster.Identity{Cluster: testCluster, Node: fmt.Sprint("n", i+1), ServerID: fmt.Sprint("server-", i+1)})
-		c.Join = i > 0
-		c.Forward = vs.forward
-		if change != nil {
-			change(i, &c)
-		}
-		vs.all = append(vs.all, &voter{config: c})
-		vs.start(i)
+		vs.startNew(change)
 		if i > 0 {
 			vs.join(i)
 		}
@@ -58,17 +50,48 @@ func newVoters(t testing.TB, n int, change func(i int, c *Config)) *voters {
 	return vs
 }
 
+// startNew starts one more server. All but the first wait to be added.
+func (vs *voters) startNew(change func(i int, c *Config)) {
+	vs.t.Helper()
+	i := len(vs.all)
+	c := testConfig(vs.t.TempDir())
+	c.Raft = cluster.RaftConfig(cluster.Identity{Cluster: testCluster, Node: fmt.Sprint("n", i+1), ServerID: fmt.Sprint("server-", i+1)})
+	c.Join = i > 0
+	c.Forward = vs.forward
+	if change != nil {
+		change(i, &c)
+	}
+	vs.all = append(vs.all, &voter{config: c})
+	vs.start(i)
+}
+
 func (vs *voters) join(i int) {
 	vs.t.Helper()
-	v, leader := vs.all[i], vs.leader()
-	if err := leader.AddLearner(vs.t.Context(), v.id(), v.address()); err != nil {
-		vs.t.Fatal(err)
-	}
-	head, _ := leader.Head()
+	vs.addLearner(i)
+	vs.promote(i)
+}
+
+func (vs *voters) addLearner(i int) {
+	vs.t.Helper()
+	v := vs.all[i]
+	vs.changeMembers(func(leader *Log) error { return leader.AddLearner(vs.t.Context(), v.id(), v.address()) })
+	head, _ := vs.leader().Head()
 	vs.wait(i, head)
-	if err := leader.Promote(vs.t.Context(), v.id()); err != nil {
-		vs.t.Fatal(err)
+}
+
+func (vs *voters) promote(i int) {
+	vs.t.Helper()
+	vs.changeMembers(func(leader *Log) error { return leader.Promote(vs.t.Context(), vs.all[i].id()) })
+}
+
+// changeMembers works like an agent: the next leader repeats a change whose leader is lost.
+func (vs *voters) changeMembers(change func(leader *Log) error) {
+	vs.t.Helper()
+	err := change(vs.leader())
+	for errors.Is(err, log.ErrNotLeader) || errors.Is(err, log.ErrUncertain) {
+		err = change(vs.leader())
 	}
+	must(vs.t, err)
 }
 
 // start opens the log of a server and connects it to the others.
@@ -171,6 +194,11 @@ func (vs *voters) findLeader(ctx context.Context) (*Log, error) {
 			changed = append(changed, l.LeaderChanged())
 			if l.canCommit() && l.Linearize(ctx) == nil {
 				return l, nil
+			}
+			if l.currentRaft().State() == raft.Leader { // nothing wakes when its slow write or its failed transfer ends
+				again := make(chan struct{})
+				time.AfterFunc(10*time.Millisecond, func() { close(again) })
+				changed = append(changed, again)
 			}
 		}
 		if err := waitAny(ctx, changed); err != nil {
