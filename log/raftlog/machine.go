@@ -279,14 +279,14 @@ func (m *machine) restore(r io.Reader) error {
 	}
 	// Raft calls this when it starts, or with a snapshot from another server.
 	sent := m.log.store.running.Load()
+	if sent { // before the gap exists, or a backfill that is under way would give it up as lost
+		m.log.backfill.installed.Store(uint64(view.Revision()))
+		defer m.log.backfill.due.wake()
+	}
 	if last, _ := m.log.history.Last(); last == 0 && sent {
 		err = m.log.resumeHistoryAt(view)
 	} else if err = m.log.matchHistory(view); err == nil {
 		err = m.log.checkpointAfterGap(view)
-	}
-	if sent {
-		m.log.backfill.installed.Store(uint64(view.Revision()))
-		defer m.log.backfill.due.wake()
 	}
 	if err != nil {
 		return err
