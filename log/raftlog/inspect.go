@@ -3,7 +3,6 @@ package raftlog
 import (
 	"cmp"
 	"encoding/binary"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"hash/crc64"
@@ -141,15 +140,12 @@ func (s *Stopped) checkSnapshot() error {
 	folders, _ := os.ReadDir(filepath.Join(s.dir, snapshotsDir)) // it may be missing
 	var sum []byte
 	for _, f := range folders {
-		var meta struct {
-			raft.SnapshotMeta
-			CRC []byte
-		}
-		b, err := os.ReadFile(filepath.Join(s.dir, snapshotsDir, f.Name(), metaFile))
+		meta, err := readDescription(filepath.Join(s.dir, snapshotsDir, f.Name()))
 		if err != nil && f.IsDir() && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
-		if json.Unmarshal(b, &meta) == nil && meta.ID == f.Name() && meta.Index >= s.snapshot.Index {
+		isOlder := position{meta.Term, meta.Index}.before(position{s.snapshot.Term, s.snapshot.Index})
+		if meta.ID != "" && !isOlder {
 			s.snapshot, sum = meta.SnapshotMeta, meta.CRC
 		}
 	}

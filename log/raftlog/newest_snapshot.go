@@ -3,6 +3,7 @@ package raftlog
 import (
 	"cmp"
 	"crypto/sha256"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -20,6 +21,7 @@ import (
 const (
 	metaFile         = "meta.json" // the name that Raft uses
 	checksumFile     = metaFile + ".sha256"
+	damagedFile      = metaFile + ".damaged"
 	unfinishedSuffix = ".tmp"     // of the folder into which Raft writes
 	probeFile        = "permTest" // Raft tests with it that it can write
 )
@@ -40,7 +42,7 @@ func openSnapshots(c *Config, stop func(error)) (newestSnapshot, error) {
 	if err != nil {
 		err = cmp.Or(cause, err) // Raft's error does not wrap the errno
 	}
-	return newestSnapshot{all, dir, stop}, cmp.Or(err, removeUnfinished(dir))
+	return newestSnapshot{all, dir, stop}, cmp.Or(err, removeUnfinished(dir), hideDamaged(dir))
 }
 
 // removeUnfinished removes the snapshots of a process that was killed while it wrote them. Raft only skips these.
@@ -49,6 +51,38 @@ func removeUnfinished(dir string) error {
 	for _, f := range folders {
 		if strings.HasSuffix(f.Name(), unfinishedSuffix) {
 			err = errors.Join(err, os.RemoveAll(filepath.Join(dir, f.Name())))
+		}
+	}
+	return err
+}
+
+// description is the content of metaFile.
+type description struct {
+	raft.SnapshotMeta
+	CRC []byte
+}
+
+// readDescription returns the zero value if the file is malformed, or names another folder.
+func readDescription(folder string) (description, error) {
+	b, err := os.ReadFile(filepath.Join(folder, metaFile))
+	if err != nil {
+		return description{}, err
+	}
+	var d description
+	if isOwn := json.Unmarshal(b, &d) == nil && d.ID == filepath.Base(folder); !isOwn {
+		return description{}, nil
+	}
+	return d, nil
+}
+
+// hideDamaged makes Raft skip the snapshots that [Inspect] skips. Raft opens and removes the path that a description
+// names: with an empty id, that is the directory of all snapshots.
+func hideDamaged(dir string) error {
+	folders, err := os.ReadDir(dir)
+	for _, f := range folders {
+		folder := filepath.Join(dir, f.Name())
+		if d, unread := readDescription(folder); unread == nil && d.ID == "" {
+			err = errors.Join(err, os.Rename(filepath.Join(folder, metaFile), filepath.Join(folder, damagedFile)))
 		}
 	}
 	return err

@@ -348,6 +348,47 @@ func TestAKilledSnapshotIsRemoved(t *testing.T) {
 	}
 }
 
+// Inspect and Raft must choose the same snapshot, and Raft must not act on the id of a damaged one.
+func TestADamagedDescriptionOfASnapshot(t *testing.T) {
+	t.Parallel()
+	for _, damage := range []struct {
+		snapshot int // 0 is the older one
+		old, new string
+	}{
+		{0, `"ID"`, `"AD"`}, {1, `"ID"`, `"AD"`}, {1, `"ID":"`, `"ID":"9`},
+		{0, `"Term":`, `"Term":9`}, {1, `"Index":`, `"Index":1,"X":`},
+	} {
+		t.Run(fmt.Sprint(damage), func(t *testing.T) {
+			t.Parallel()
+			c := testConfig(t.TempDir())
+			var l *Log
+			for _, prefix := range []string{"a", "b"} { // in two terms
+				l = open(t, c)
+				fill(t, l, prefix, 1)
+				must(t, l.Snapshot(t.Context()))
+				closeLog(t, l)
+			}
+			paths, err := filepath.Glob(filepath.Join(c.Dir, snapshotsDir, "*", metaFile))
+			must(t, err)
+			edit(t, paths[damage.snapshot], func(b []byte) []byte { return bytes.Replace(b, []byte(damage.old), []byte(damage.new), 1) })
+
+			for round := range 3 { // Raft removes old snapshots
+				want := l.View()
+				if !repair(t, c) {
+					t.Fatal("it needs a recovery")
+				}
+				l = open(t, c)
+				if l.View().Digest() != want.Digest() {
+					t.Fatalf("the log is at revision %d, want %d", l.View().Revision(), want.Revision())
+				}
+				fill(t, l, fmt.Sprint("c", round), 1)
+				must(t, l.Snapshot(t.Context()))
+				closeLog(t, l)
+			}
+		})
+	}
+}
+
 // storedFiles are patterns. The newest file that matches is damaged.
 var storedFiles = []string{
 	"wal/*.wal", "wal/*.wal", "wal/*.wal", "wal/progress", "raft.db", "history/*.history",
